@@ -18,25 +18,25 @@ use skep_base::types::object::Annotations;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::Output;
 use skep_deploy::command::remote;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::project::LocatedProject;
 use skep_deploy::project::files::FileOptions;
 use skep_deploy::stack::NAMESPACE_LABEL;
 
 /// Replaces the keys among the arguments. A command with a key also goes to the swarm that the project's files name.
-pub fn resolve(cli: &mut Cli) -> Result<(), Failure> {
+pub fn resolve(ui: &Ui, cli: &mut Cli) -> Result<(), Failure> {
     let typed = service_words(&mut cli.command).pop().cloned();
-    replace_keys(cli)?;
+    replace_keys(ui, cli)?;
     if let Command::Service(ServiceCommand::Run(args)) = &mut cli.command {
         args.key = typed.filter(|word| *word != args.words[0]);
     }
     Ok(())
 }
 
-fn replace_keys(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
+fn replace_keys(ui: &Ui, Cli { common, command }: &mut Cli) -> Result<(), Failure> {
     if let Some(flags) = project_flags(command).filter(|flags| flags.is_given()).cloned() {
-        return resolve_in(&flags, common, command);
+        return resolve_in(ui, &flags, common, command);
     }
     // Standard input belongs to the command.
     let reads_input = std::env::var("COMPOSE_FILE").is_ok_and(|list| list.split(':').any(|path| path == "-"));
@@ -51,19 +51,19 @@ fn replace_keys(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
     }
     // A command that names its services in full must not fail for a file that it does not need.
     let Ok(located) = LocatedProject::new(FileOptions::of_directory(), None) else { return Ok(()) };
-    let keys = keys_among(&words, &located, common);
+    let keys = keys_among(ui, &words, &located, common);
     if keys.is_empty() {
         return Ok(());
     }
     let context_of_file = located.destination.context.as_deref();
     if context_of_file.is_some() && remote::is_undecided(common) {
-        let of_usual_swarm = look_up(common).unwrap_or_default();
+        let of_usual_swarm = look_up(ui, common).unwrap_or_default();
         if words.iter().any(|word| is_name(&of_usual_swarm, word)) {
             return Ok(());
         }
         *common = remote::with_context_of_file(common, context_of_file)?;
     }
-    let mut context = connect(common, is_stale)?;
+    let mut context = connect(ui, common, is_stale)?;
     let services = list(&mut context)?;
     let stack = located.stack_name(&mut context);
     words.retain(|word| keys.contains(service_of(word)) && !is_name(&services, word));
@@ -74,13 +74,13 @@ fn replace_keys(Cli { common, command }: &mut Cli) -> Result<(), Failure> {
 }
 
 /// Replaces the keys of a command whose flags name the project. No word then leads to a service of another stack.
-fn resolve_in(flags: &ProjectArgs, common: &mut Common, command: &mut Command) -> Result<(), Failure> {
+fn resolve_in(ui: &Ui, flags: &ProjectArgs, common: &mut Common, command: &mut Command) -> Result<(), Failure> {
     let mut stack = flags.stack.clone().unwrap_or_default();
     if let Some(located) = flags.locate()? {
         *common = remote::with_context_of_file(common, located.destination.context.as_deref())?;
         stack = located.name;
     }
-    let mut services = list(&mut connect(common, common.stale)?)?;
+    let mut services = list(&mut connect(ui, common, common.stale)?)?;
     services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&stack));
     for word in service_words(command).into_iter().filter(|word| !is_name(&services, word)) {
         *word = format!("{stack}_{word}");
@@ -100,25 +100,25 @@ fn project_flags(command: &Command) -> Option<&ProjectArgs> {
 
 /// Returns the keys of the project's services that `words` name. If the files cannot be read without the swarm's
 /// variables, the deployed services decide.
-fn keys_among(words: &[&mut String], located: &LocatedProject, common: &Common) -> BTreeSet<String> {
+fn keys_among(ui: &Ui, words: &[&mut String], located: &LocatedProject, common: &Common) -> BTreeSet<String> {
     let candidates = words.iter().map(|word| service_of(word).to_owned());
     if let Ok(project) = located.load_without_swarm() {
         return candidates.filter(|key| project.declares_service(key)).collect();
     }
     let of_project = remote::with_context_of_file(common, located.destination.context.as_deref());
-    let mut services = of_project.and_then(|common| list(&mut connect(&common, true)?)).unwrap_or_default();
+    let mut services = of_project.and_then(|common| list(&mut connect(ui, &common, true)?)).unwrap_or_default();
     services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&located.name));
     let is_deployed = |key: &String| is_name(&services, &format!("{}_{key}", located.name));
     candidates.filter(|key| is_deployed(key) || located.destination.service_keys.contains(key)).collect()
 }
 
 /// Adds the full name to "not found", if an argument is the key of a service of some stack.
-pub fn suggest_name(Cli { common, command }: &mut Cli, failure: &mut Failure) {
+pub fn suggest_name(ui: &Ui, Cli { common, command }: &mut Cli, failure: &mut Failure) {
     let words = service_words(command);
     if failure.code != Code::NotFound.name() || words.is_empty() {
         return;
     }
-    let services = look_up(common).unwrap_or_default();
+    let services = look_up(ui, common).unwrap_or_default();
     if let Some(hint) = words.iter().find_map(|word| suggestion(&services, word)) {
         failure.hint = hint;
     }
@@ -201,14 +201,13 @@ fn is_name(services: &[Annotations], word: &str) -> bool {
 }
 
 /// Lists the services without a long wait, for a caller that can do without them.
-fn look_up(common: &Common) -> Result<Vec<Annotations>, Failure> {
-    list(&mut connect(&Common { timeout: common.timeout.min(PATIENCE), ..common.clone() }, true)?)
+fn look_up(ui: &Ui, common: &Common) -> Result<Vec<Annotations>, Failure> {
+    list(&mut connect(ui, &Common { timeout: common.timeout.min(PATIENCE), ..common.clone() }, true)?)
 }
 
 /// Connects without the warning about stale reads, which the command itself gives.
-fn connect(common: &Common, is_stale: bool) -> Result<CommandContext, Failure> {
-    let out = Output::new(Box::new(std::io::sink()), common.json);
-    let mut context = CommandContext::open(&Common { stale: false, works_alone: false, ..common.clone() }, out)?;
+fn connect(ui: &Ui, common: &Common, is_stale: bool) -> Result<CommandContext, Failure> {
+    let mut context = CommandContext::open(&Common { stale: false, works_alone: false, ..common.clone() }, ui)?;
     context.stale = is_stale || (common.works_alone && context.lone_node().is_some());
     Ok(context)
 }

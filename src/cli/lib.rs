@@ -59,7 +59,7 @@ use skep_deploy::command::context::{CommandContext, require_local};
 use skep_deploy::command::error::CommandError;
 use skep_deploy::command::exit::{DONE, Ended};
 pub use skep_deploy::command::exit::{Exit, Failure};
-use skep_deploy::command::output::{self, Output, complain};
+use skep_deploy::command::ui::{Form, Text, Ui};
 use skep_deploy::command::{escape, remote, unlock_key};
 #[cfg(node)]
 pub use skep_node::Config as Options;
@@ -99,7 +99,7 @@ pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // `run` reads its log through a map.
     if let Err(error) = skep_consensus::wal::report_media_errors() {
-        output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
+        Ui::new(Form::Text).tell(format!("skep: cannot install the handler for disk read errors: {error}"));
     }
     let mut cli = match Cli::read(&arguments) {
         Ok(cli) => cli,
@@ -108,93 +108,85 @@ pub fn main() -> ExitCode {
             return if exit == Exit::Usage && is_exec(&arguments) { exec::FAILED.into() } else { exit.into() };
         }
     };
-    let json = cli.common.json;
+    let ui = &Ui::new(cli.common.form());
     if !cfg!(node)
         && let Some(failure) = no_node::refusal(&cli.command)
     {
-        complain(&failure.into(), json);
+        ui.error(&failure.into());
         return Exit::Usage.into();
     }
     #[cfg(node)]
     {
         cli.common.firewall = Some(&skep_daemon::install::firewall::MachineFirewall);
     }
-    if let Err(failure) = remote::take_variable(&mut cli.common) {
-        complain(&failure.into(), json);
+    if let Err(failure) = remote::take_variable(ui, &mut cli.common) {
+        ui.error(&failure.into());
         return Exit::Usage.into();
     }
     for warning in &review::warnings(&arguments) {
-        output::warn(json, warning);
+        ui.warn(warning);
     }
-    if let Err(failure) = keys::resolve(&mut cli) {
+    if let Err(failure) = keys::resolve(ui, &mut cli) {
         let code = if is_exec(&arguments) { exec::FAILED } else { failure.exit as u8 };
-        complain(&failure.into(), json);
+        ui.error(&failure.into());
         return code.into();
     }
-    let output = || Output::new(Box::new(std::io::stdout()), json);
+
     let session = match &cli.command {
-        Command::Exec(args) => Some(exec::run(&cli.common, args, output())),
-        Command::Service(ServiceCommand::Run(args)) => Some(workload::reach::run::run(&cli.common, args, output())),
+        Command::Exec(args) => Some(exec::run(&cli.common, args, ui)),
+        Command::Service(ServiceCommand::Run(args)) => Some(workload::reach::run::run(&cli.common, args, ui)),
         _ => None,
     };
     if let Some(ended) = session {
         return ExitCode::from(ended.unwrap_or_else(|(mut failure, code)| {
-            keys::suggest_name(&mut cli, &mut failure);
-            complain(&failure.into(), json);
+            keys::suggest_name(ui, &mut cli, &mut failure);
+            ui.error(&failure.into());
             code
         }));
     }
-    match dispatch(&cli) {
+    match dispatch(&cli, ui).and_then(|exit| Ok(ui.flush().and(Ok(exit))?)) {
         Ok(exit) => exit.into(),
         Err(mut error) => {
             if let CommandError::Failure(failure) = &mut error {
-                keys::suggest_name(&mut cli, failure);
+                keys::suggest_name(ui, &mut cli, failure);
             }
-            complain(&error, json);
+            ui.error(&error);
             error.exit_code().into()
         }
     }
 }
 
-fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
-    let output = || Output::new(Box::new(std::io::stdout()), common.json);
-    let offline = |run: &dyn Fn(&mut Output) -> Ended| {
-        let mut out = output();
-        run(&mut out).and_then(|exit| out.flush().and(Ok(exit)))
-    };
+fn dispatch(Cli { common, command }: &Cli, ui: &Ui) -> Result<Exit, CommandError> {
     // A command reads its input first, so that a person who types keeps no connection waiting.
-    let connected = |run: &dyn Fn(&mut CommandContext) -> Ended| {
-        let mut context = CommandContext::open(common, output())?;
-        run(&mut context).and_then(|exit| context.out.flush().and(Ok(exit)))
-    };
+    let connected = |run: &dyn Fn(&mut CommandContext) -> Ended| run(&mut CommandContext::open(common, ui)?);
     if command.is_local() {
         require_local(common)?;
     }
     let ended = match command {
         Command::Exec(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
-        Command::Cp(args) => workload::reach::copy::run(common, args, output()),
+        Command::Cp(args) => workload::reach::copy::run(common, args, ui),
         Command::PortForward(args) => connected(&|context| workload::reach::forward::run(context, args)),
         Command::Top(args) => connected(&|context| workload::reach::top::run(context, args)),
-        Command::Image(command) => workload::image::image(common, command, output()),
+        Command::Image(command) => workload::image::image(common, command, ui),
         Command::Volume(command) => connected(&|context| workload::volume::volume(context, command)),
         Command::Https(command) => connected(&|context| workload::https::https(context, command)),
-        Command::Cert(command) => workload::cert::cert(common, command, output()),
+        Command::Cert(command) => workload::cert::cert(common, command, ui),
         Command::Route(command) => connected(&|context| workload::https::route(context, command)),
-        Command::Shutdown(args) => swarm::shutdown::run(common, args, output()),
+        Command::Shutdown(args) => swarm::shutdown::run(common, args, ui),
 
-        Command::Service(command) => return workload::service::service(common, command, output()),
-        Command::Up(args) => return workload::stack::up(common, args, output()),
-        Command::Project(command) => return workload::stack::project(common, command, output()),
-        Command::Rollback(args) => return workload::stack::roll_back_project(common, args, output()),
-        Command::Env(command) => workload::stack::env(common, command, output()),
-        Command::Stack(command) => return workload::stack::stack(common, command, output()),
+        Command::Service(command) => return workload::service::service(common, command, ui),
+        Command::Up(args) => return workload::stack::up(common, args, ui),
+        Command::Project(command) => return workload::stack::project(common, command, ui),
+        Command::Rollback(args) => return workload::stack::roll_back_project(common, args, ui),
+        Command::Env(command) => workload::stack::env(common, command, ui),
+        Command::Stack(command) => return workload::stack::stack(common, command, ui),
         Command::Task(command) => connected(&|context| workload::service::task(context, command)),
         Command::Network(command) => connected(&|context| workload::network::network(context, command)),
 
-        Command::Backup(BackupCommand::Repository(command)) => workload::backup::run(common, command, output()),
-        Command::Backup(BackupCommand::Save(args)) => swarm::backup::save::run(common, args, output()),
+        Command::Backup(BackupCommand::Repository(command)) => workload::backup::run(common, command, ui),
+        Command::Backup(BackupCommand::Save(args)) => swarm::backup::save::run(common, args, ui),
         Command::Backup(BackupCommand::Inspect { file, passphrase }) => {
-            swarm::backup::inspect::run(file, passphrase, output())
+            swarm::backup::inspect::run(file, passphrase, ui)
         }
         Command::Backup(BackupCommand::Resume(args)) => connected(&|context| swarm::backup::resume::run(context, args)),
         Command::Doctor { all: true } => connected(&swarm::doctor::run),
@@ -208,21 +200,21 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Node(command) => connected(&|context| swarm::nodes::node(context, command)),
         Command::Events(args) => connected(&|context| workload::service::events::events(context, args)),
         Command::Watch(args) => connected(&|context| swarm::watch::watch(context, args)),
-        Command::Cluster(command) => swarm::cluster::cluster(common, command, output()),
+        Command::Cluster(command) => swarm::cluster::cluster(common, command, ui),
         Command::Token(command) => connected(&|context| swarm::tokens::token(context, command)),
-        Command::Alert(command) => swarm::alerts::alert(common, command, output()),
+        Command::Alert(command) => swarm::alerts::alert(common, command, ui),
         Command::User(command) => connected(&|context| swarm::users::user(context, command)),
-        Command::Ca(command) => swarm::ca::run(common, command, output()),
+        Command::Ca(command) => swarm::ca::run(common, command, ui),
         Command::Raft(command) => connected(&|context| swarm::raft::raft(context, command)),
         Command::Leave(args) => connected(&|context| swarm::raft::leave(context, args)),
         Command::UnlockKey(command) => connected(&|context| swarm::unlock::key(context, command)),
         Command::Unlock(args) => {
-            let key = unlock_key::key_to_unlock_with(args)?;
+            let key = unlock_key::key_to_unlock_with(ui, args)?;
             connected(&|context| swarm::unlock::unlock(context, &key))
         }
         Command::Config(data) | Command::Secret(data) => {
             let kind = if matches!(command, Command::Secret(_)) { Kind::Secret } else { Kind::Config };
-            return swarm::resources::data(common, kind, data, output());
+            return swarm::resources::data(common, kind, data, ui);
         }
         Command::Map(command) => {
             let input = command.input()?;
@@ -236,14 +228,14 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
 
         Command::Local(command) => {
             #[cfg(node)]
-            if matches!(command, local::LocalCommand::Up { .. }) && !common.json {
-                skep_daemon::install::offer_haproxy();
+            if matches!(command, local::LocalCommand::Up { .. }) {
+                skep_daemon::install::offer_haproxy(ui);
             }
-            Err(local::run(command, common.json))
+            Err(local::run(command, ui))
         }
-        Command::Context(command) => offline(&|out| swarm::contexts::run(common, command, out)),
-        Command::Completions { shell } => offline(&|out| completions(*shell, out)),
-        Command::Version => offline(&version),
+        Command::Context(command) => swarm::contexts::run(common, command, ui),
+        Command::Completions { shell } => completions(*shell, ui),
+        Command::Version => version(ui),
 
         #[cfg(node)]
         Command::Run(_)
@@ -257,7 +249,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         | Command::Snapshot(_)
         | Command::Doctor { all: false }
         | Command::Debug(_)
-        | Command::Bench(_) => this_node::run(common, command, output()),
+        | Command::Bench(_) => this_node::run(common, command, ui),
         #[cfg(not(node))]
         _ => unreachable!("`main` has refused the commands of a node"),
     };
@@ -273,20 +265,16 @@ fn is_exec(arguments: &[OsString]) -> bool {
     })
 }
 
-fn completions(shell: clap_complete::Shell, out: &mut Output) -> Ended {
+fn completions(shell: clap_complete::Shell, ui: &Ui) -> Ended {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "skep", &mut script);
-    out.text(&String::from_utf8_lossy(&script))?;
+    ui.bytes(&script)?;
     DONE
 }
 
-fn version(out: &mut Output) -> Ended {
-    match out.json {
-        true => {
-            out.document(&serde_json::json!({ "version": env!("CARGO_PKG_VERSION"), "client_only": !cfg!(node) }))?
-        }
-        false => out.text(&Cli::command().render_version())?,
-    };
+fn version(ui: &Ui) -> Ended {
+    let document = serde_json::json!({ "version": env!("CARGO_PKG_VERSION"), "client_only": !cfg!(node) });
+    ui.report(&document, Text::block(&Cli::command().render_version()))?;
     DONE
 }
 
@@ -297,9 +285,9 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
         let _ = error.print();
         return Exit::Done;
     }
-    let json = arguments.iter().any(|argument| argument == "--json");
+    let ui = Ui::new(if arguments.iter().any(|argument| argument == "--json") { Form::Json } else { Form::Text });
     if let Some(failure) = habits::explain(error, arguments) {
-        complain(&failure.into(), json);
+        ui.error(&failure.into());
         return Exit::Usage;
     }
     let mut text = remote::without_lines(&error.render().to_string());
@@ -315,17 +303,13 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     let is_help = error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
     // What the environment gives is taken for a part of what has to be typed.
     let text = if is_help { text } else { text.replace(" --socket <PATH>", "").replace(" --data-dir <DIR>", "") };
-    if json {
-        // What is missing, or does not go together, stands below the first line.
-        let first: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-        complain(&Failure::usage(first.join(" ")).with_hint("add --help to see the usage").into(), true);
-    } else if text.starts_with("skep") || is_help {
-        output::tell(text.trim_end());
-    } else {
-        output::tell(&format!("skep: {}", text.trim_end()));
-    }
-    if !json && let Some(hint) = habits::hint_for_command(arguments) {
-        output::tell(&format!("hint: {hint}"));
+    // What is missing, or does not go together, stands below the first line.
+    let first: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+    let failure = Failure::usage(first.join(" ")).with_hint("add --help to see the usage");
+    let program = if text.starts_with("skep") || is_help { "" } else { "skep: " };
+    ui.notify(&failure.json(), Text::block(&format!("{program}{}", text.trim_end())));
+    if let Some(hint) = habits::hint_for_command(arguments) {
+        ui.hint(&hint);
     }
     Exit::Usage
 }

@@ -6,6 +6,7 @@ use clap::Parser as _;
 
 use super::*;
 use skep_deploy::command::format::Format;
+use skep_deploy::command::ui::Ui;
 
 #[test]
 fn the_grammar_holds_together() {
@@ -134,7 +135,7 @@ fn wrong_command_lines_are_refused() {
 #[test]
 fn an_operation_on_several_sockets_is_for_bench_only() {
     let cli = Cli::try_parse_from(["skep", "status", "--socket", "/a", "--socket", "/b"]).unwrap();
-    assert_eq!(dispatch(&cli).unwrap_err().exit_code(), Exit::Usage as u8);
+    assert_eq!(dispatch(&cli, &Ui::new(Form::Text)).unwrap_err().exit_code(), Exit::Usage as u8);
 }
 
 #[test]
@@ -152,7 +153,8 @@ fn status_succeeds_on_a_manager_that_is_ready_and_on_no_other() {
 #[test]
 fn what_a_command_sends_is_read_before_a_manager_is_sought() {
     let line = ["skep", "config", "create", "web", "/nonexistent/file", "--socket", "/nonexistent/socket"];
-    let Err(CommandError::Failure(failure)) = dispatch(&Cli::try_parse_from(line).unwrap()) else {
+    let Err(CommandError::Failure(failure)) = dispatch(&Cli::try_parse_from(line).unwrap(), &Ui::new(Form::Text))
+    else {
         panic!("no failure")
     };
     assert_eq!(failure.attempted, "cannot create config web");

@@ -6,31 +6,29 @@ use super::{bench, recovery};
 use skep_daemon::{self as daemon, doctor, install};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::Ended;
-use skep_deploy::command::output::Output;
+use skep_deploy::command::ui::Ui;
 use skep_worker::linux::heap;
 
 /// Runs a command of a node. `dispatch` passes on no other.
-pub fn run(common: &Common, command: &Command, mut out: Output) -> Ended {
+pub fn run(common: &Common, command: &Command, ui: &Ui) -> Ended {
     if matches!(command, Command::Run(_)) {
         // The grammar took more memory than an idle daemon needs for everything else.
         heap::trim();
         heap::use_one_for_each_core();
     }
-    let exit = match command {
-        Command::Run(args) => daemon::start::run_node(common, args),
+    match command {
+        Command::Run(args) => daemon::start::run_node(common, args, ui),
         Command::Shim(args) => daemon::shim::run(common, args),
         Command::DialStdio => daemon::dial_stdio::run(common),
-        Command::Install(args) => install::install(common, args, &mut out),
-        Command::Uninstall(args) => install::uninstall(common, args, &mut out),
-        Command::Backup(BackupCommand::Restore(args)) => return recovery::restore::run(common, args, out),
-        Command::Recover(args) => recovery::recover::run(common, args, &mut out),
-        Command::Wal(command) => recovery::wal::run(&mut out, command),
-        Command::Snapshot(command) => recovery::snapshot::run(common, &mut out, command),
-        Command::Doctor { all: false } => doctor::run(common, &mut out),
-        Command::Debug(DebugCommand::Bundle(args)) => recovery::bundle::run(common, args, &mut out),
-        Command::Bench(command) => bench::run(common, command, &mut out),
+        Command::Install(args) => install::install(common, args, ui),
+        Command::Uninstall(args) => install::uninstall(common, args, ui),
+        Command::Backup(BackupCommand::Restore(args)) => recovery::restore::run(common, args, ui),
+        Command::Recover(args) => recovery::recover::run(common, args, ui),
+        Command::Wal(command) => recovery::wal::run(ui, command),
+        Command::Snapshot(command) => recovery::snapshot::run(common, ui, command),
+        Command::Doctor { all: false } => doctor::run(common, ui),
+        Command::Debug(DebugCommand::Bundle(args)) => recovery::bundle::run(common, args, ui),
+        Command::Bench(command) => bench::run(common, command, ui),
         _ => unreachable!("the client runs every other command"),
-    }?;
-    out.flush()?;
-    Ok(exit)
+    }
 }

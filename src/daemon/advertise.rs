@@ -8,7 +8,7 @@ use skep_base::sys::time::{Instant, monotonic};
 use skep_base::sys::{links, lookup};
 use skep_base::types::Code;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::tell;
+use skep_deploy::command::ui::Ui;
 use skep_node::{LinkAddress, addresses, link_addresses};
 
 /// The address to advertise: what was asked for; else `None` when `listen` names an interface, because the node then
@@ -94,8 +94,8 @@ pub fn first_candidates(listen: &str, join: Option<&str>) -> Vec<IpAddr> {
 
 /// The addresses to [`choose`] from at a later start. If the machine has lost `former`, its successor is the one address in the
 /// same subnet, and else for the swarm's founder what a first start would take.
-pub fn later_candidates(deadline: Instant, former: &str, listen: &str, join: Option<&str>) -> Vec<IpAddr> {
-    let found = without_local_links(interfaces_by(deadline, former), Some(former));
+pub fn later_candidates(ui: &Ui, deadline: Instant, former: &str, listen: &str, join: Option<&str>) -> Vec<IpAddr> {
+    let found = without_local_links(interfaces_by(ui, deadline, former), Some(former));
     let former = ip_of(former);
     if found.len() < 2 || former.is_some_and(|ip| found.contains(&ip)) {
         return found;
@@ -164,7 +164,7 @@ fn ip_of(address: &str) -> Option<IpAddr> {
 
 /// [`interfaces`], as soon as there are any, or none at the deadline. While the machine starts, they come one after the other:
 /// then the one of `first` is waited for, where others were told to reach this node.
-fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
+fn interfaces_by(ui: &Ui, deadline: Instant, first: &str) -> Vec<IpAddr> {
     let starts = rustix::system::sysinfo().uptime < STARTING_S;
     let awaited = if starts { ip_of(first) } else { None };
     let has_come = || {
@@ -172,7 +172,7 @@ fn interfaces_by(deadline: Instant, first: &str) -> Vec<IpAddr> {
         awaited.map_or(!found.is_empty(), |ip| found.contains(&ip))
     };
     if !has_come() {
-        tell("skep: waiting for the network");
+        ui.tell("skep: waiting for the network");
         while !has_come() && monotonic() < deadline {
             std::thread::sleep(Duration::from_millis(100));
         }

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Exit;
 
 /// The severity of a finding, in ascending order.
@@ -81,9 +80,9 @@ pub fn line(finding: &Finding) -> String {
         Severity::Warn => "warn",
         Severity::Fail | Severity::Damage => "FAIL",
     };
-    let mut line = format!("{level:<5} {:<12} {}", finding.check, clean(&finding.text));
+    let mut line = format!("{level:<5} {:<12} {}", finding.check, finding.text);
     if !finding.hint.is_empty() {
-        line.push_str(&format!("  — {}", clean(&finding.hint)));
+        line.push_str(&format!("  — {}", finding.hint));
     }
     line
 }

@@ -8,7 +8,7 @@ use crate::shim;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::error::CommandError;
 use skep_deploy::command::exit::{Ended, Exit};
-use skep_deploy::command::output::{self, Output, complain};
+use skep_deploy::command::ui::{Form, Text, Ui};
 use skep_worker::linux::invocation::{self, DOCTOR_TIMEOUT, Invocation};
 use skep_worker::linux::procfs;
 use skep_worker::shim::ServeOptions;
@@ -27,8 +27,8 @@ pub fn run_helper_if_asked() -> PathBuf {
     run_invocation();
     // The program's own `main` might take a misspelt command for the start of another node.
     if invocation::own_arguments().first().is_some_and(|word| word == "shim") {
-        output::tell("usage: PROGRAM shim --stop --data-dir DIR");
-        output::tell("       PROGRAM shim --stay --data-dir DIR");
+        let usage = ["usage: PROGRAM shim --stop --data-dir DIR", "       PROGRAM shim --stay --data-dir DIR"];
+        Ui::new(Form::Text).tell(Text::of(usage));
         std::process::exit(Exit::Usage as i32);
     }
     procfs::own_program().unwrap_or_else(|_| std::env::args_os().next().unwrap_or_default().into())
@@ -60,16 +60,17 @@ fn run(invocation: Invocation) -> u8 {
         Ok(exit) => exit as u8,
         Err(failure) => {
             let error = CommandError::from(failure);
-            complain(&error, matches!(invocation, Invocation::Doctor { .. }));
+            Ui::new(Form::Text).error(&error);
             error.exit_code()
         }
     }
 }
 
 fn check_node(data_dir: &Path, socket: &Path) -> Ended {
+    let ui = &Ui::new(Form::Json);
     // The checks read the log of a manager that does not answer.
     if let Err(error) = skep_consensus::wal::report_media_errors() {
-        output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
+        ui.tell(format!("skep: cannot install the handler for disk read errors: {error}"));
     }
     let common = Common {
         json: true,
@@ -85,8 +86,8 @@ fn check_node(data_dir: &Path, socket: &Path) -> Ended {
         is_about_this_machine: true,
         firewall: None,
     };
-    let mut out = Output::new(Box::new(std::io::stdout()), common.json);
-    let exit = doctor::run(&common, &mut out)?;
-    out.flush()?;
+
+    let exit = doctor::run(&common, ui)?;
+    ui.flush()?;
     Ok(exit)
 }

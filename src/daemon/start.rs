@@ -12,30 +12,30 @@ use skep_base::sys::error::describe;
 use skep_base::sys::time::monotonic;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{Ended, Failure};
-use skep_deploy::command::output::warn;
+use skep_deploy::command::ui::Ui;
 use skep_node::{Config, Founders, Phase};
 use skep_transport::net::{Pages, Site};
 use skep_worker::linux::procfs;
 
 /// `skep run`.
-pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
+pub fn run_node(common: &Common, args: &RunArgs, ui: &Ui) -> Ended {
     let flags = &args.executors;
     flags.check()?;
     if let Some(warning) = flags.without_effect() {
-        warn(common.json, warning);
+        ui.warn(warning);
     }
     // Now, because an upgrade may replace the file later.
     let program = procfs::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
     // Kept here, so that its sockets are removed even while another thread still holds the node.
     let mut server = None;
     let began = monotonic();
-    run::run(common, args, |config, while_waiting| {
+    run::run(common, args, ui, |config, while_waiting| {
         let mut options = flags.options(program, &config.data_dir);
         options.node.waited_for_network = monotonic().since(began);
         options.docker_socket.clone_from(&args.docker_socket);
         options.node.site = site(args, &config)?;
         options.node.is_advertise_guessed = args.advertise.is_none();
-        options.node.founders = founders(args, &config, common.json)?;
+        options.node.founders = founders(args, &config, ui)?;
         if options.node.boots_alone {
             options.node.boot_key = boot_key()?;
         }
@@ -44,10 +44,10 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
 }
 
 /// A member starts without a usable secret too, because only empty boxes need its answers.
-fn founders(args: &RunArgs, config: &Config, json: bool) -> Result<Option<Founders>, Failure> {
-    match run::founders::from_flags(&args.founders, args.founder_secret_file.as_deref(), json) {
+fn founders(args: &RunArgs, config: &Config, ui: &Ui) -> Result<Option<Founders>, Failure> {
+    match run::founders::from_flags(&args.founders, args.founder_secret_file.as_deref(), ui) {
         Err(failure) if matches!(skep_node::phase(&config.data_dir), Some(Phase::Member | Phase::Worker)) => {
-            warn(json, &format!("this node admits no founder: {}", failure.message));
+            ui.warn(&format!("this node admits no founder: {}", failure.message));
             Ok(None)
         }
         founders => founders,

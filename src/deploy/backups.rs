@@ -7,8 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::output::{tell, warn};
 use crate::stack::{Action, DeployPlan, MountState, Step, name_list};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::ago;
@@ -60,17 +58,14 @@ impl KnownGaps {
                 status.parts.iter().filter(|part| part.gap.as_ref().is_none_or(|gap| gap.reason == Reason::NotCreated));
             let names = name_list(data.filter(|part| self.is_new(part)).map(|part| &part.name));
             if has_remarks && !names.is_empty() {
-                tell(&clean(&format!("the data in {names} has no backup; `skep backup enable` turns backups on")));
+                context.ui.note(format!("the data in {names} has no backup; `skep backup enable` turns backups on"));
             }
             return;
         }
         for (part, gap) in status.unsaved() {
             if self.is_new(part) {
                 let hint = gap.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
-                warn(
-                    context.out.json,
-                    &format!("{} gets no backup, which is an alert: {}{hint}", part.name, gap.message),
-                );
+                context.ui.warn(&format!("{} gets no backup, which is an alert: {}{hint}", part.name, gap.message));
             }
         }
     }
@@ -88,7 +83,11 @@ pub fn review(context: &mut CommandContext, stack: &str, plan: &DeployPlan, is_q
             && !is_quiet
         {
             let name = &spec.annotations.name;
-            tell(&clean(&format!("{name} gets the backup recipe {} (label {})", database.name(), BACKUP_DATABASE.key)));
+            context.ui.note(format!(
+                "{name} gets the backup recipe {} (label {})",
+                database.name(),
+                BACKUP_DATABASE.key
+            ));
         }
     }
     if !plan.is_of_deployer {
@@ -113,7 +112,7 @@ fn warn_of_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan)
         let part = Part::of_claim(&name);
         let Some(state) = states.iter().map(|record| &record.value).find(|state| state.part == part) else { continue };
         if let Some(warning) = state.trials.failure_warning(&name) {
-            warn(context.out.json, &clean(&warning));
+            context.ui.warn(&warning);
         }
         let Some(backup) = state.last_good.as_ref().or(state.former.as_ref()) else { continue };
         if !starts_empty || backup.is_empty {
@@ -121,7 +120,7 @@ fn warn_of_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan)
         }
 
         if let Some(loss) = backup.loss {
-            warn(context.out.json, &loss.describe(&name));
+            context.ui.warn(&loss.describe(&name));
         }
         let text = format!(
             "{name} will be empty, and has a backup of {} from {}; `skep volume restore {} --at {:.19}Z` brings it back",
@@ -130,6 +129,6 @@ fn warn_of_volumes(context: &mut CommandContext, stack: &str, plan: &DeployPlan)
             quoted(&name),
             backup.time.to_string()
         );
-        warn(context.out.json, &text);
+        context.ui.warn(&text);
     }
 }

@@ -8,7 +8,6 @@
 //! outlasts this command, so that also holds after an interruption. The same command then does everything again.
 
 use std::collections::BTreeSet;
-use std::io::stdin;
 
 use super::follow;
 use super::lease::Lease;
@@ -20,11 +19,9 @@ use super::start_stop::{self, Switch};
 use super::wait::{WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot, repeatable};
-use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::output::{tell, warn};
 use crate::command::protections::{self, Consent};
-use crate::command::question::{ask, ask_person};
+use crate::command::ui::Text;
 use crate::stack::{DeployPlan, Warnings, name_list};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::ago;
@@ -111,8 +108,8 @@ pub fn run(
     if result.is_ok() {
         data.save_again(context);
     }
-    if result.is_ok() && !context.out.json && !options.is_quiet {
-        tell(&clean(&format!("{stack} runs revision {} again, with its data", planned.to)));
+    if result.is_ok() && !options.is_quiet {
+        context.ui.note(format!("{stack} runs revision {} again, with its data", planned.to));
     }
     result
 }
@@ -135,19 +132,19 @@ fn plan_and_ask(
     options: &RollbackOptions,
     data: &mut dyn DataRestore,
 ) -> Result<Planned, Failure> {
-    let json = context.out.json;
     let history = read_history(context, stack)?;
     let from = history.revisions.last().ok_or_else(|| no_history(stack))?.number;
     let backup = choose_backup(&history, options.to)?;
     let to = backup.revision;
     let restored = backup.snapshots.keys().map(|name| path_of(name).unwrap_or(name).to_owned()).collect();
-    let mut rollback =
-        with_warnings(json, |warnings| swarm(context).plan_rollback_with(&history, to, restored, warnings))?;
+    let mut rollback = with_warnings(&context.ui.clone(), |warnings| {
+        swarm(context).plan_rollback_with(&history, to, restored, warnings)
+    })?;
     swarm(context).judge_rollback(&mut rollback)?;
     for risk in &rollback.risks {
-        warn(json, &clean(risk));
+        context.ui.warn(risk);
     }
-    protections::confirm_losses(json, &rollback.exposures, "", Consent::Given)?;
+    protections::confirm_losses(&context.ui, &rollback.exposures, "", Consent::Given)?;
 
     let services = services_of(context, Some(stack))?;
     let paused: BTreeSet<String> =
@@ -164,14 +161,14 @@ fn plan_and_ask(
         ago(backup.began, Timestamp(wall_ms()))
     ));
     lines.extend(describe_others(&history, backup));
-    let text = lines.iter().map(|line| clean(line)).collect::<Vec<_>>().join("\n");
+    let text = Text::of(lines);
     let is_assumed = options.is_dry_run || (options.assumes_yes && refusal.is_none());
-    if is_assumed && !json && !options.is_quiet {
-        tell(&text);
+    if is_assumed && !options.is_quiet {
+        context.ui.note(&text);
     }
     match refusal {
-        Some(refusal) if !is_assumed => ask_person(&text, json, refusal)?,
-        _ => ask(&text, is_assumed, json, stdin().lock())?,
+        Some(refusal) if !is_assumed => context.ui.confirm_at_terminal(&text, refusal)?,
+        _ => context.ui.confirm(&text, is_assumed)?,
     }
     Ok(Planned { history, from, to, specs: rollback.plan, paused })
 }
@@ -257,8 +254,7 @@ impl Swap<'_> {
         let to = self.planned.to;
         let farewell = format!("{stack} may be stopped; `skep rollback --with-data --to {to} {stack}` goes on");
         self.lease.set_farewell(format!("interrupted: {farewell}"));
-        let json = self.context.out.json;
-        let undone = self.exchange(data, observer).inspect_err(|_| warn(json, &clean(&farewell)))?;
+        let undone = self.exchange(data, observer).inspect_err(|_| self.context.ui.warn(&farewell))?;
         let started = self.start();
         match undone {
             Some(cause) => Err(cause.into()),
@@ -287,7 +283,7 @@ impl Swap<'_> {
         if !data.can_put_back() {
             return Err(cause.into());
         }
-        warn(self.context.out.json, &clean(&format!("{}; going back to revision {from}", cause.message)));
+        self.context.ui.warn(&format!("{}; going back to revision {from}", cause.message));
         self.switch(Switch::Stop, true, |_| true)?;
         self.write_specs(from, &mut Silent)?;
         data.put_back(self.context)?;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::command::heartbeat;
+use crate::command::ui::Ui;
 use skep_base::sys::child;
 use skep_base::sys::time::monotonic;
 use skep_base::types::workload::inputs::DatedCommit;
@@ -12,8 +12,8 @@ use skep_base::types::workload::revision::GitCommit;
 
 /// Returns the commit that is checked out in `directory`. It returns `None` outside a repository, before the first
 /// commit, and if Git is not installed. The deploy then goes on without a commit.
-pub fn commit_of(directory: &Path) -> Option<GitCommit> {
-    heartbeat::set_activity("asking Git for the commit");
+pub fn commit_of(ui: &Ui, directory: &Path) -> Option<GitCommit> {
+    ui.set_activity("asking Git for the commit");
     parse(&run(directory, &["status", "--porcelain=v2", "--branch", "--no-ahead-behind", "--untracked-files=normal"])?)
 }
 

@@ -13,10 +13,8 @@ use signal_hook::flag;
 
 use super::wait::{Poll, Waiter, is_transient};
 use crate::command::context::CommandContext;
-use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::heartbeat;
-use crate::command::output::warn;
+use crate::command::ui::Ui;
 use crate::stack::DeployPlan;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::metrics::Gauge;
@@ -68,7 +66,7 @@ struct HeldLease {
     renewed_at: Mutex<(Instant, u64)>,
     /// Whether the leader runs a plan under the lease, which then needs no renewal.
     has_plan: AtomicBool,
-    json: bool,
+    ui: Ui,
 }
 
 /// What a command does about a deploy that holds the lease.
@@ -140,9 +138,9 @@ impl Lease {
             ending: OnceLock::new(),
             renewed_at: Mutex::default(),
             has_plan: AtomicBool::new(false),
-            json: context.out.json,
+            ui: context.ui.clone(),
         });
-        heartbeat::set_activity(&format!("waiting until the stack {stack} is free"));
+        context.ui.set_activity(&format!("waiting until the stack {stack} is free"));
         let is_granted = held.acquire(context, purpose, waiter, rival)?;
         if !is_granted {
             return Ok(Self::NONE);
@@ -156,7 +154,7 @@ impl Lease {
             .map_err(|error| Failure::internal(format!("cannot start a thread: {error}")))?;
         // From now on a signal does not kill the process at once, so that the lease can be given back first.
         Signals::get().is_fatal.store(false, SeqCst);
-        heartbeat::set_activity(&format!("{} {stack}", purpose.activity()));
+        context.ui.set_activity(&format!("{} {stack}", purpose.activity()));
         Ok(Self { held: Some(held), _stop_renewals: Some(stop) })
     }
 
@@ -303,7 +301,7 @@ impl Lease {
         // worth a warning only if the command had another outcome.
         if !is_interrupted && let Err(error) = result {
             let why = &error.status().message;
-            warn(context.out.json, &clean(&format!("the history may show this command as interrupted: {why}")));
+            context.ui.warn(&format!("the history may show this command as interrupted: {why}"));
         }
     }
 }
@@ -349,12 +347,12 @@ impl HeldLease {
             };
             let demand = DeployStep { ends_deploy: true, ..DeployStep::new(self.id, LeaseAction::Begin(purpose)) };
             if rival == Rival::Ended && context.client.deploy_step(&self.stack, &demand, context.timeout).is_ok() {
-                warn(context.out.json, &clean(&format!("{}; this rollback ends that deploy", busy.message)));
+                context.ui.warn(&format!("{}; this rollback ends that deploy", busy.message));
                 last_warning = busy.message;
                 continue;
             }
             if last_warning != busy.message {
-                warn(context.out.json, &clean(&format!("{}; waiting until that has ended", busy.message)));
+                context.ui.warn(&format!("{}; waiting until that has ended", busy.message));
                 last_warning.clone_from(&busy.message);
             }
             if !wait_until_free(context, &self.stack, &mut poll) {
@@ -432,9 +430,9 @@ impl HeldLease {
             let stack = &self.stack;
             let text =
                 format!("interrupted, but no manager answers, so the leader goes on; see `skep stack history {stack}`");
-            warn(self.json, &clean(&text));
+            self.ui.warn(&text);
         } else if let Some(farewell) = self.farewell.get() {
-            warn(self.json, &clean(farewell));
+            self.ui.warn(farewell);
         }
         let _ = signal_hook::low_level::emulate_default_handler(signal);
     }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::command::progress::Board;
+use crate::command::ui::Ui;
 use crate::stack::{DeployPlan, Step, Warnings};
 use skep_base::types::ObjectId;
 
@@ -65,11 +65,11 @@ impl Observer for Silent {}
 
 /// Runs `work`, and prints the warnings that it has collected. They are printed also if `work` fails, because a warning
 /// about an unset variable often explains the error.
-pub fn with_warnings<T>(json: bool, work: impl FnOnce(&mut Warnings) -> T) -> T {
+pub fn with_warnings<T>(ui: &Ui, work: impl FnOnce(&mut Warnings) -> T) -> T {
     let mut warnings = Warnings::default();
     let result = work(&mut warnings);
     for warning in &warnings.messages() {
-        warn(json, warning);
+        ui.warn(warning);
     }
     result
 }

@@ -5,9 +5,6 @@ use super::options::RolloutOptions;
 use super::queries::{read_history, swarm};
 use super::{backups, git, mounts, reversals, unloaded};
 use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::heartbeat;
-use crate::command::output::{tell, warn};
 use crate::command::port_warnings::{PortChange, warn_of_ports};
 use crate::command::protections::{self, Consent};
 use crate::stack::{
@@ -27,15 +24,14 @@ pub fn make_plan(
     options: &RolloutOptions,
     observer: &mut dyn Observer,
 ) -> Result<DeployPlan, ClientError> {
-    heartbeat::set_activity("comparing the files with the swarm, and asking the nodes for their data");
-    let json = context.out.json;
+    context.ui.set_activity("comparing the files with the swarm, and asking the nodes for their data");
     let plan_options = DeployOptions {
         prunes: options.prunes,
         recreates: options.recreates,
         skips_silent_nodes: options.skips_silent_nodes,
         is_local: !context.is_remote(),
     };
-    let mut plan = with_warnings(json, |warnings| {
+    let mut plan = with_warnings(&context.ui.clone(), |warnings| {
         let planned = swarm(context).plan_deploy(stack, plan_options, warnings);
         observer.take_remarks(warnings);
         planned
@@ -46,28 +42,28 @@ pub fn make_plan(
     spare_data_of_revisions(&history, &mut plan);
 
     // An edit of `.env` that has no effect is explained even if nothing changes.
-    let is_quiet = json || options.wait.is_quiet;
+    let is_quiet = !context.ui.shows_progress(options.wait.is_quiet);
     if !is_quiet
         && let Some(inputs) = &stack.inputs
         && (options.is_dry_run || plan.has_changes() || !inputs.shadowed.is_empty())
     {
-        tell(&clean(&describe_inputs(inputs, &plan)));
+        context.ui.note(describe_inputs(inputs, &plan));
     }
-    mounts::review(json, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
+    mounts::review(&context.ui, &mut plan.storage, options.is_dry_run).map_err(ClientError::Refused)?;
     plan.awaits_dump = unloaded::review(context, &stack.name, &plan, &history).map_err(ClientError::Refused)?;
     backups::review(context, &stack.name, &plan, is_quiet);
     if !is_quiet {
         for note in plan.socket_notes() {
-            tell(&clean(&note));
+            context.ui.note(&note);
         }
     }
     let has_rollback = history.revisions.iter().any(|revision| revision.restores.is_some());
     let commit = match &stack.inputs {
-        Some(inputs) if has_rollback => git::commit_of(&inputs.directory),
+        Some(inputs) if has_rollback => git::commit_of(&context.ui, &inputs.directory),
         _ => None,
     };
     for warning in reversals::warnings(&plan, &history, commit.as_ref()) {
-        warn(json, &clean(&warning));
+        context.ui.warn(&warning);
     }
     confirm_losses(context, stack, &plan, &history, options)?;
     warn_of_firewall(context, stack, &plan);
@@ -75,7 +71,7 @@ pub fn make_plan(
     // `skep service run` writes a tool without tasks, so there is nothing to wait for.
     let is_tool = stack.specs_mut().all(|spec| is_run_only(spec));
     if options.is_detached && !is_tool && !options.is_dry_run && needs_waits_for_dependencies(&plan) {
-        warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
+        context.ui.warn("with --detach, depends_on only orders the writes, and a failed service stops nothing");
     }
     Ok(plan)
 }
@@ -124,8 +120,7 @@ fn confirm_losses(
     }
     let assumes_yes = options.assumes_yes || options.is_dry_run;
     let consent = Consent::of(context, Some(&stack.name), assumes_yes, Consent::Missing { hint: "" })?;
-    protections::confirm_losses(context.out.json, &losses, "Deploy all the same?", consent)
-        .map_err(ClientError::Refused)
+    protections::confirm_losses(&context.ui, &losses, "Deploy all the same?", consent).map_err(ClientError::Refused)
 }
 
 /// Describes a checkout that is behind the last deploy.

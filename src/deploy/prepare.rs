@@ -15,10 +15,8 @@ use crate::command::args::Common;
 use crate::command::context::CommandContext;
 use crate::command::error::cannot;
 use crate::command::exit::Failure;
-use crate::command::heartbeat::{self, Heartbeat};
-use crate::command::output::Output;
 use crate::command::progress::{Board, Verbosity};
-use crate::command::remote;
+use crate::command::ui::{Heartbeat, Ui};
 use crate::stack::{Stack, Warnings};
 use skep_base::types::Code;
 use skep_base::types::object::Runtime;
@@ -58,20 +56,19 @@ pub struct Prepared {
 }
 
 /// Reads the project, checks that it may be deployed, and brings its images to the managers.
-pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOptions) -> Result<Prepared, Failure> {
-    let json = out.json;
-    let is_quiet = options.build.is_quiet || json;
+pub fn for_up(common: &Common, ui: &Ui, files: FileOptions, options: &UpOptions) -> Result<Prepared, Failure> {
+    let is_quiet = !ui.shows_progress(options.build.is_quiet);
 
     let located = LocatedProject::new(files, options.stack.as_deref())?;
-    let heartbeat = Heartbeat::start(is_quiet, "connecting to the swarm");
-    let mut context = located.connect(common, out)?;
+    let heartbeat = ui.heartbeat(is_quiet, "connecting to the swarm");
+    let mut context = located.connect(common, ui)?;
 
     let name = located.name.clone();
     queries::ask_for_checks(&mut context, &name);
     checks::directory(&mut context, &located, None).map_err(cannot("deploy stack", &name))?;
     let is_project_name = located.destination.name.as_ref() == Some(&name);
     let is_key_in_files = located.destination.service_keys.contains(&name);
-    let read_result = with_warnings(json, |warnings| {
+    let read_result = with_warnings(ui, |warnings| {
         let mut loaded = located.load(&mut context, warnings)?;
         let stack = convert_to_stack(&mut loaded, options, warnings)?;
         Ok::<_, Failure>((loaded, stack, warnings.take_remarks()))
@@ -93,10 +90,10 @@ pub fn for_up(common: &Common, out: Output, files: FileOptions, options: &UpOpti
     checks::override_file(&mut context, &loaded).map_err(cannot("deploy stack", &stack.name))?;
     checks::values(&mut context, &mut stack).map_err(cannot("deploy stack", &stack.name))?;
     if !options.rollout.is_dry_run {
-        remote::announce();
+        ui.announce();
     }
     // The commit is read before the build, because the checkout may change during a long one.
-    let commit = git::commit_of(&loaded.project.directory);
+    let commit = git::commit_of(ui, &loaded.project.directory);
 
     let (images, board) = build_and_push(&mut context, &mut stack, &options.build, is_quiet)?;
     if !images.rows.is_empty() {
@@ -138,7 +135,7 @@ fn build_and_push(
     options: &BuildOptions,
     is_quiet: bool,
 ) -> Result<(Provided, Board), Failure> {
-    heartbeat::set_activity("looking for the images and their builder");
+    context.ui.set_activity("looking for the images and their builder");
     let verbosity = if is_quiet {
         Verbosity::Quiet
     } else if options.is_verbose {
@@ -146,7 +143,7 @@ fn build_and_push(
     } else {
         Verbosity::Normal
     };
-    let mut board = Board::new(verbosity, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
+    let mut board = Board::new(&context.ui, verbosity, stack.specs_mut().map(|spec| spec.annotations.name.clone()));
     let images = build::provide(context, stack, options, &mut board);
     board.clear();
     Ok((images?, board))

@@ -6,9 +6,7 @@ use super::queries::{swarm, tasks_of};
 use super::wait::{Poll, WaitOptions, Waiter, is_transient};
 use crate::command::context::CommandContext;
 use crate::command::error::{cannot, repeatable};
-use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::stack::{Action, DeployPlan, Swarm};
 use skep_base::types::workload::TaskFilter;
 use skep_base::types::workload::revision::{DeployOutcome, Purpose};
@@ -37,7 +35,7 @@ pub fn remove(
     // The last failure becomes the error, and the earlier ones are printed as warnings.
     if let Some(last_failure) = failures.pop() {
         for failure in &failures {
-            warn(context.out.json, &format!("{}: {}", failure.attempted, failure.message));
+            context.ui.warn(&format!("{}: {}", failure.attempted, failure.message));
         }
         return Err(last_failure);
     }
@@ -75,7 +73,7 @@ fn remove_objects(
 ) -> Result<(), Failure> {
     let mut plan = swarm(context).plan_removal(stack).map_err(cannot("remove stack", stack))?;
     if plan.steps.is_empty() {
-        warn(context.out.json, &format!("nothing belongs to the stack {stack}"));
+        context.ui.warn(&format!("nothing belongs to the stack {stack}"));
     }
     for index in 0..plan.steps.len() {
         match write_step(context, lease, &mut plan, index) {
@@ -98,7 +96,7 @@ pub fn write_step(
         return Ok(());
     }
     let written = lease.write(context, |client, timeout| Swarm { client, timeout }.apply(plan, index));
-    written.map_err(|error| repeatable(error).while_attempting(|| clean(&plan.steps[index].failure())))
+    written.map_err(|error| repeatable(error).while_attempting(|| plan.steps[index].failure()))
 }
 
 /// Waits until every task that `tasks` selects has ended. `stack` is the name in the messages.

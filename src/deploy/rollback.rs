@@ -10,11 +10,8 @@ use super::queries::{check_level, no_history, read_history, swarm};
 use super::wait::{WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot};
-use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::output::{tell, warn};
 use crate::command::protections::{self, Consent};
-use crate::command::question::ask;
 use crate::stack::{Action, Change, DeployPlan, Loss, Rollback, Step, Warnings};
 use skep_base::types::workload::revision::{Purpose, StackHistory, StackLease, StackRevision};
 use skep_base::types::{Code, Kind};
@@ -68,9 +65,8 @@ pub fn run(
     let waiter = Waiter::new(context, wait);
     follow::run(context, lease, Submission { stack, stored, shown, waiter: &waiter }, observer)?;
 
-    let is_silent = context.out.json || options.is_quiet || options.is_detached;
-    if !is_silent {
-        tell(&clean(&format!("{stack} runs revision {to} again")));
+    if !options.is_quiet && !options.is_detached {
+        context.ui.note(format!("{stack} runs revision {to} again"));
     }
     Ok(())
 }
@@ -92,14 +88,13 @@ impl Confirmed {
         rollback: &Rollback,
         options: &RollbackOptions,
     ) -> Result<(), Failure> {
-        let json = context.out.json;
         let is_assumed = options.assumes_yes || options.is_dry_run;
         let risks: Vec<&String> = rollback.risks.iter().filter(|risk| !self.risks.contains(risk)).collect();
         for risk in &risks {
-            warn(json, &clean(risk));
+            context.ui.warn(risk);
         }
         if !risks.is_empty() {
-            ask("A rollback restores no data. Roll back all the same?", is_assumed, json, std::io::stdin().lock())?;
+            context.ui.confirm("A rollback restores no data. Roll back all the same?", is_assumed)?;
         }
         self.risks.clone_from(&rollback.risks);
 
@@ -109,7 +104,7 @@ impl Confirmed {
             "to keep the site private, deploy the older version with its present routes and ports; to open it, add `--to {to} --yes`"
         );
         let consent = Consent::of(context, Some(stack), is_assumed, Consent::Missing { hint: &hint })?;
-        protections::confirm_losses(json, &exposures, "Roll back all the same?", consent)?;
+        protections::confirm_losses(&context.ui, &exposures, "Roll back all the same?", consent)?;
         self.exposures.clone_from(&rollback.exposures);
         Ok(())
     }
@@ -152,12 +147,12 @@ fn plan_requested(
                 .with_hint(format!("`skep stack history {stack}` lists the revisions, and --to chooses any of them"))
         })?,
     };
-    let json = context.out.json;
-    let mut rollback = with_warnings(json, |warnings| swarm(context).plan_rollback(&history, to, warnings))?;
+    let mut rollback =
+        with_warnings(&context.ui.clone(), |warnings| swarm(context).plan_rollback(&history, to, warnings))?;
     judge(context, &mut rollback)?;
-    if !context.out.json && !options.is_quiet {
+    if !options.is_quiet {
         let verb = if options.is_dry_run { "would return" } else { "returning" };
-        tell(&clean(&format!("{verb} {stack} to revision {to}")));
+        context.ui.note(format!("{verb} {stack} to revision {to}"));
     }
     Ok((to, rollback))
 }

@@ -15,7 +15,6 @@ use super::wait::Waiter;
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, repeatable};
 use crate::command::exit::Failure;
-use crate::command::heartbeat;
 use crate::stack::{DeployPlan, Stack, Swarm, Warnings};
 use skep_base::types::object::Runtime;
 use skep_base::types::workload::revision::{GitCommit, Purpose};
@@ -54,7 +53,7 @@ pub fn deploy(
     commit: Option<GitCommit>,
     observer: &mut dyn Observer,
 ) -> Result<Option<u64>, CommandError> {
-    heartbeat::set_activity("looking up the images");
+    context.ui.set_activity("looking up the images");
     resolve::images(context, stack, options.pull_policy)?;
     if options.is_dry_run {
         queries::ask_for_plan(context, stack);
@@ -106,7 +105,7 @@ fn carry_out(
 
     queries::ask_for_addresses(context, stack);
     if let Some(former_backup_gaps) = former_backup_gaps {
-        let has_remarks = options.stays_up && !options.wait.is_quiet && !context.out.json;
+        let has_remarks = options.stays_up && context.ui.shows_progress(options.wait.is_quiet);
         former_backup_gaps.warn_of_new(context, has_remarks);
     }
     Ok(revision)
@@ -133,7 +132,7 @@ fn prepare_plan(
     // This uses the command's full timeout, and not the shorter one that the lease offers, because it may copy data.
     let timeout = context.timeout;
     if plan.storage.has_adoptions() {
-        heartbeat::set_activity("pinning the data to its nodes");
+        context.ui.set_activity("pinning the data to its nodes");
         lease.write(context, |client, _| Swarm { client, timeout }.adopt_volumes(&plan.storage)).map_err(repeatable)?;
     }
     let created = lease.write(context, |client, _| Ok(Swarm { client, timeout }.create_objects(&mut plan)));

@@ -4,9 +4,7 @@
 use super::options::RolloutOptions;
 use super::queries::read_history;
 use crate::command::context::CommandContext;
-use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::command::protections::is_protected;
 use crate::stack::{DeployPlan, Stack, name_list};
 use skep_base::types::Code;
@@ -92,5 +90,5 @@ pub fn offer_rollback(context: &mut CommandContext, stack: &str) {
         backup.revision,
         backup.began.to_string()
     );
-    warn(context.out.json, &clean(&text));
+    context.ui.warn(&text);
 }

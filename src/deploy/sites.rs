@@ -7,7 +7,6 @@ use super::wait::{Waiter, steady_ms, with_log};
 use crate::command::context::CommandContext;
 use crate::command::error::CommandError;
 use crate::command::exit::Failure;
-use crate::command::heartbeat;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::status::Problem;
@@ -45,7 +44,7 @@ impl SiteCheck {
                     {
                         return Err(waiter.timed_out("a site does not work", &obstacle).into());
                     }
-                    heartbeat::set_activity(&obstacle);
+                    context.ui.set_activity(&obstacle);
                 }
             }
             std::thread::sleep((monotonic().since(began) / 10).clamp(POLL, LONGEST_POLL));

@@ -15,7 +15,6 @@ use super::wait::{Goal, Target, WaitOptions, Waiter};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, cannot};
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::stack::{DeployPlan, NAMESPACE_LABEL};
 use skep_base::sys::order::Order as _;
 use skep_base::types::labels::{DEPENDS_ON, SCHEDULE, STOPPED};
@@ -234,7 +233,7 @@ impl SwitchRun<'_> {
             let node = &summary.node_name;
             let is_assigned_to_node = !node.is_empty();
             if is_assigned_to_node && !summary.task.status.state.is_terminal() {
-                warn(self.context.out.json, &format!("task {task} may still run; it stops when {node} is reached"));
+                self.context.ui.warn(&format!("task {task} may still run; it stops when {node} is reached"));
             }
         }
         Ok(())
@@ -290,7 +289,7 @@ impl SwitchRun<'_> {
             // `Goal::Started` would report a paused update as a failure.
             let goal = if must_be_ready || is_paused(dependency) { Goal::Tasks } else { Goal::Started };
             if let Err(error) = self.waiter.wait(self.context, &[target(dependency, goal, *written)]) {
-                warn(self.context.out.json, &format!("{name} is not started, because it depends on {dependency_name}"));
+                self.context.ui.warn(&format!("{name} is not started, because it depends on {dependency_name}"));
                 return Err(error);
             }
 

@@ -16,7 +16,7 @@ use crate::command::args::Common;
 use crate::command::context::CommandContext;
 use crate::command::error::CommandError;
 use crate::command::exit::{Failure, refusal};
-use crate::command::output::Output;
+use crate::command::ui::Ui;
 use crate::stack::Warnings;
 use skep_base::types::labels::{PORT_ADDRESSES, RUN_ONLY, SCHEDULE};
 use skep_base::types::object::{ServiceMode, ServiceSpec};
@@ -24,12 +24,18 @@ use skep_base::types::workload::https::route;
 use skep_base::types::workload::one_off::is_run_only;
 
 /// Creates or updates the service with this key and name, if it is in an inactive profile and no deploy has written it.
-pub fn provide(common: &Common, files: FileOptions, stack: Option<&str>, key: &str, name: &str) -> Result<(), Failure> {
-    let Some(profiles) = profiles_for(common, files.clone(), stack, key, name)? else { return Ok(()) };
+pub fn provide(
+    common: &Common,
+    ui: &Ui,
+    files: FileOptions,
+    stack: Option<&str>,
+    key: &str,
+    name: &str,
+) -> Result<(), Failure> {
+    let Some(profiles) = profiles_for(common, ui, files.clone(), stack, key, name)? else { return Ok(()) };
     let options = options(stack, key);
     let files = FileOptions { profiles, ..files };
-    let Prepared { heartbeat: _heartbeat, mut context, mut stack, .. } =
-        prepare::for_up(common, no_output(common), files, &options)?;
+    let Prepared { heartbeat: _heartbeat, mut context, mut stack, .. } = prepare::for_up(common, ui, files, &options)?;
     for spec in stack.specs_mut() {
         if matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob) {
             let why = "it is global, and so cannot be created without tasks";
@@ -46,12 +52,13 @@ pub fn provide(common: &Common, files: FileOptions, stack: Option<&str>, key: &s
 /// Returns the profiles with which the service must be written, or `None` if it is run as it is deployed.
 fn profiles_for(
     common: &Common,
+    ui: &Ui,
     files: FileOptions,
     stack: Option<&str>,
     key: &str,
     name: &str,
 ) -> Result<Option<Vec<String>>, Failure> {
-    let context = &mut CommandContext::open(common, no_output(common))?;
+    let context = &mut CommandContext::open(common, ui)?;
     // A service that a deploy has written can be run without its files.
     let mut deployed = services_of(context, None)?.into_iter().map(|summary| summary.service.spec);
     if deployed.any(|spec| spec.annotations.name == name && !is_run_only(&spec)) {
@@ -100,11 +107,6 @@ fn options(stack: Option<&str>, key: &str) -> UpOptions {
             stays_up: false,
         },
     }
-}
-
-/// Standard output belongs to the command that is run.
-fn no_output(common: &Common) -> Output {
-    Output::new(Box::new(std::io::sink()), common.json)
 }
 
 struct Silent;

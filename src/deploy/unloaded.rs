@@ -11,9 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::queries::{read_history, services_of};
 use crate::command::context::CommandContext;
 use crate::command::error::{CommandError, ServiceFailure};
-use crate::command::escape::clean;
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::stack::{DeployPlan, MountRow, name_list};
 use skep_base::types::workload::backup::BackupState;
 use skep_base::types::workload::revision::StackHistory;
@@ -35,7 +33,7 @@ pub(super) fn review(
     }
     let unloaded = find(context, stack, &plan.storage.rows).unwrap_or_default();
     if let Some(warning) = judge(&unloaded, history, job.map(|step| step.name.as_str()))? {
-        warn(context.out.json, &clean(&warning));
+        context.ui.warn(&warning);
     }
     let prepares_load =
         |volume: &Unloaded| plan.steps.iter().any(|step| step.writes_service() && volume.services.contains(&step.name));

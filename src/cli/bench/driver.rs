@@ -1,7 +1,6 @@
 //! The event loop that all clients share.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -24,12 +23,15 @@ use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::object::Sensitive;
 use skep_base::types::{ChangeId, Code, Kind, Object, Revision, Status};
 use skep_deploy::command::exit::Failure;
+use skep_deploy::command::progress::Progress;
 
 /// Runs the plan to its end, or until it is told to stop.
-pub fn drive(plan: &BenchPlan) -> Result<Measured, Failure> {
+pub fn drive(plan: &BenchPlan, mut progress: Progress) -> Result<Measured, Failure> {
     let mut driver = Driver::connect(plan)?;
     driver.greet()?;
-    driver.work()?;
+    let worked = driver.work(&mut progress);
+    progress.clear();
+    worked?;
     Ok(driver.measured)
 }
 
@@ -169,7 +171,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    fn work(&mut self) -> Result<(), Failure> {
+    fn work(&mut self, progress: &mut Progress) -> Result<(), Failure> {
         let start = monotonic();
         self.start = start;
         let mut last_ended = 0;
@@ -195,15 +197,13 @@ impl<'a> Driver<'a> {
             } else if now.since(last_progress) > self.plan.timeout + STALL_SLACK {
                 return Err(stalled(self.plan.timeout));
             }
-            if self.plan.progress && now.since(last_shown) > SHOW_EVERY {
+            if now.since(last_shown) > SHOW_EVERY {
                 last_shown = now;
-                self.show(now.since(start));
+                progress.finish(&self.state(now.since(start)), Vec::new);
             }
         }
         self.measured.elapsed = monotonic().since(start);
-        if self.plan.progress {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
+
         Ok(())
     }
 
@@ -550,13 +550,13 @@ impl<'a> Driver<'a> {
         self.plan.work != Work::Watch || self.clients.iter().any(|client| client.watches && client.state != State::Gone)
     }
 
-    fn show(&self, elapsed: Duration) {
+    fn state(&self, elapsed: Duration) -> String {
         let (done, total) = match self.plan.work {
             Work::Watch => (self.measured.deliveries.total(), self.plan.total),
             _ => (self.ended, self.plan.total),
         };
         let rate = done as f64 / elapsed.as_secs_f64().max(0.001);
-        let _ = write!(std::io::stderr(), "\r\x1b[K{done}/{total}  {rate:.0}/s  {} errors", self.measured.errors);
+        format!("{done}/{total}  {rate:.0}/s  {} errors", self.measured.errors)
     }
 }
 

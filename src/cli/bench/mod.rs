@@ -9,7 +9,6 @@
 //!
 //! Ctrl-C ends a run with a report of the operations that were answered until then.
 
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -25,7 +24,8 @@ use skep_base::types::{Kind, ObjectId};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{default_socket, unexpected};
 use skep_deploy::command::exit::{Exit, Failure};
-use skep_deploy::command::output::{Output, tell};
+use skep_deploy::command::progress::Progress;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_transport::client::Client;
 
 mod connection;
@@ -80,8 +80,7 @@ pub struct BenchPlan {
     pub object: Option<ObjectId>,
     /// The resources to overwrite round-robin. If empty, each write creates a resource.
     pub overwrite: Vec<ObjectId>,
-    /// Whether to show progress on the terminal.
-    pub progress: bool,
+
     /// Set by Ctrl-C to end the run early.
     pub stop: Arc<AtomicBool>,
 }
@@ -148,7 +147,7 @@ impl Measured {
 }
 
 /// `skep bench`.
-pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<Exit, Failure> {
+pub fn run(common: &Common, command: &BenchCommand, ui: &Ui) -> Result<Exit, Failure> {
     let stop: Arc<AtomicBool> = Arc::default();
     // A second Ctrl-C exits immediately.
     signal_hook::flag::register_conditional_shutdown(SIGINT, i32::from(Exit::Internal as u8), stop.clone())
@@ -166,38 +165,35 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
                 signal_hook::flag::register(signal, stop.clone())
                     .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
             }
-            return swarm::run(common, args, stop, out);
+            return swarm::run(common, args, stop, ui);
         }
     };
-    let plan = prepare(common, work, args, write, watch, stop)?;
+    let plan = prepare(ui, common, work, args, write, watch, stop)?;
     let sample = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
-    let before = sample().inspect_err(|_| report_leftovers(&plan.extension, "the operation was not attempted"))?;
+    let before = sample().inspect_err(|_| report_leftovers(ui, &plan.extension, "the operation was not attempted"))?;
     // If the run fails, skip the cleanup, which would put more load on a failing swarm.
-    let measured =
-        driver::drive(&plan).inspect_err(|_| report_leftovers(&plan.extension, "the operation was not attempted"))?;
+    let measured = driver::drive(&plan, Progress::new(ui, !ui.can_redraw()))
+        .inspect_err(|_| report_leftovers(ui, &plan.extension, "the operation was not attempted"))?;
     // Report the results even if a manager went away during the run.
     let after = sample().unwrap_or_default();
     let operations = measured.operations(work).total();
     let costs =
         after.iter().zip(&before).filter_map(|(after, before)| after.per_operation(before, operations)).collect();
-    report(&plan, &measured, costs, out)?;
-    out.flush()?;
-    if !out.json
-        && let Some(error) = measured.first_error.as_ref()
-    {
+    report(&plan, &measured, costs, ui)?;
+    if let Some(error) = measured.first_error.as_ref() {
         let ended = operations + measured.errors;
-        tell(&format!("skep: {} of {ended} operations failed, the first with: {error}", measured.errors));
+        ui.note(format!("skep: {} of {ended} operations failed, the first with: {error}", measured.errors));
     }
     if plan.stop.load(Relaxed) {
         if !args.keep {
-            report_leftovers(&plan.extension, "the operation was not attempted");
+            report_leftovers(ui, &plan.extension, "the operation was not attempted");
         }
         return Err(interrupted());
     }
     if !args.keep
-        && let Err(failure) = clean_up(&plan)
+        && let Err(failure) = clean_up(ui, &plan)
     {
-        report_leftovers(&plan.extension, &failure.message);
+        report_leftovers(ui, &plan.extension, &failure.message);
     }
     Ok(if operations == 0 { Exit::Unavailable } else { Exit::Done })
 }
@@ -207,21 +203,21 @@ fn interrupted() -> Failure {
 }
 
 /// Tells the user how to remove the benchmark's remaining objects.
-fn report_leftovers(extension: &str, why: &str) {
-    tell(&format!(
+fn report_leftovers(ui: &Ui, extension: &str, why: &str) {
+    ui.tell(Text::block(&format!(
         "skep: cannot remove all of the benchmark's resources: {why}\n\
          hint: `skep resource ls --quiet --filter kind={extension}` lists what is left, for `skep resource rm`; \
          then run `skep extension rm {extension}`"
-    ));
+    )));
 }
 
 /// Removes the benchmark's objects, because the swarm may be in real use.
-fn clean_up(plan: &BenchPlan) -> Result<(), Failure> {
+fn clean_up(ui: &Ui, plan: &BenchPlan) -> Result<(), Failure> {
     let created_count = plan.created_count();
     if created_count > 0 {
         let clients = plan.clients.min(created_count as usize).min(MAX_CLEANUP_CLIENTS);
         let removal = BenchPlan { work: Work::Remove, total: created_count, clients, rate: None, ..plan.clone() };
-        driver::drive(&removal)?;
+        driver::drive(&removal, Progress::new(ui, !ui.can_redraw()))?;
     }
     if plan.stop.load(Relaxed) {
         return Err(interrupted());
@@ -241,6 +237,7 @@ const MAX_CLEANUP_CLIENTS: usize = 128;
 
 /// Creates the benchmark's extension, the resource to read, and the resources to overwrite.
 fn prepare(
+    ui: &Ui,
     common: &Common,
     work: Work,
     args: &BenchArgs,
@@ -295,7 +292,7 @@ fn prepare(
         Ok((object, names.map(|name| make(resource(name))).collect::<Result<_, _>>()?))
     };
     let (object, overwrite) =
-        fill().inspect_err(|_| report_leftovers(&extension, "the operation was not attempted"))?;
+        fill().inspect_err(|_| report_leftovers(ui, &extension, "the operation was not attempted"))?;
     Ok(BenchPlan {
         work,
         sockets,
@@ -311,7 +308,7 @@ fn prepare(
         extension,
         object,
         overwrite,
-        progress: !common.json && std::io::stderr().is_terminal(),
+
         stop,
     })
 }

@@ -6,43 +6,40 @@ use serde_json::{Value, json};
 
 use super::{BenchPlan, Histogram, Measured, Work};
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{Output, table};
+use skep_deploy::command::ui::{Text, Ui};
 
 /// The width of a histogram's longest bar, in characters.
 const BAR: u64 = 40;
 
 /// Prints the results. `costs` holds each sampled manager's cost per operation.
-pub fn report(plan: &BenchPlan, measured: &Measured, costs: Vec<Value>, out: &mut Output) -> Result<(), Failure> {
+pub fn report(plan: &BenchPlan, measured: &Measured, costs: Vec<Value>, ui: &Ui) -> Result<(), Failure> {
     let all = figures(&measured.operations(plan.work), measured.elapsed);
-    if out.json {
-        let mut value = all;
-        value["errors"] = measured.errors.into();
-        value["clients"] = plan.clients.into();
-        value["size"] = plan.size.into();
-        value["rate"] = plan.rate.into();
-        value["overwrite"] = plan.overwrite.len().into();
-        value["elapsed_ms"] = json!(u64::try_from(measured.elapsed.as_millis()).unwrap_or(u64::MAX));
-        if plan.work == Work::Mixed {
-            value["write"] = figures(&measured.writes, measured.elapsed);
-            value["read"] = figures(&measured.reads, measured.elapsed);
-        }
-        if plan.work == Work::Watch {
-            value["unfiltered"] = plan.unfiltered.into();
-            value["writers"] = plan.writers.into();
-            value["one_in"] = plan.groups.into();
-            value["write"] = figures(&measured.writes, measured.elapsed);
-        }
-        value["managers"] = costs.into();
-        out.document(&value)?;
-        return Ok(());
+    let mut value = all;
+    value["errors"] = measured.errors.into();
+    value["clients"] = plan.clients.into();
+    value["size"] = plan.size.into();
+    value["rate"] = plan.rate.into();
+    value["overwrite"] = plan.overwrite.len().into();
+    value["elapsed_ms"] = json!(u64::try_from(measured.elapsed.as_millis()).unwrap_or(u64::MAX));
+    if plan.work == Work::Mixed {
+        value["write"] = figures(&measured.writes, measured.elapsed);
+        value["read"] = figures(&measured.reads, measured.elapsed);
     }
+    if plan.work == Work::Watch {
+        value["unfiltered"] = plan.unfiltered.into();
+        value["writers"] = plan.writers.into();
+        value["one_in"] = plan.groups.into();
+        value["write"] = figures(&measured.writes, measured.elapsed);
+    }
+    value["managers"] = json!(costs);
+
     let mut rows = Vec::new();
-    let mut histograms = String::new();
+    let mut text = Text::new();
     let mut add = |name: &str, histogram: &Histogram| {
         let mut row = figures(histogram, measured.elapsed);
         row["what"] = name.into();
         rows.push(row);
-        histograms += &(drawn(name, histogram) + "\n");
+        text.section(drawn(name, histogram));
     };
     match plan.work {
         Work::Write | Work::Remove => add("write", &measured.writes),
@@ -66,8 +63,7 @@ pub fn report(plan: &BenchPlan, measured: &Measured, costs: Vec<Value>, out: &mu
         ("P99.9 US", "p999_us"),
         ("MAX US", "max_us"),
     ];
-    out.text(&histograms)?;
-    out.text(&table(&columns, &rows))?;
+    text.section(Text::table(&columns, &rows));
     if !costs.is_empty() {
         let columns = [
             ("MANAGER", "node_id"),
@@ -79,17 +75,17 @@ pub fn report(plan: &BenchPlan, measured: &Measured, costs: Vec<Value>, out: &mu
             ("SOCKET CALLS/OP", "socket_calls"),
             ("LOG BYTES/OP", "log_bytes"),
         ];
-        out.text(&table(&columns, &costs))?;
+        text.append(&Text::table(&columns, &costs));
     }
     let rate = plan.rate.map_or(String::new(), |rate| format!(", {rate} a second requested"));
-    out.line(&format!(
+    text.line(format!(
         "{} clients{rate}, {} bytes, {} errors, {:.2} s",
         plan.clients,
         plan.size,
         measured.errors,
         measured.elapsed.as_secs_f64()
-    ))?;
-    Ok(())
+    ));
+    ui.report(&value, text)
 }
 
 fn figures(histogram: &Histogram, elapsed: Duration) -> Value {
@@ -109,12 +105,12 @@ fn figures(histogram: &Histogram, elapsed: Duration) -> Value {
 }
 
 /// Draws a histogram. Bar widths are rounded up, so that one slow operation among millions is still visible.
-fn drawn(name: &str, histogram: &Histogram) -> String {
+fn drawn(name: &str, histogram: &Histogram) -> Text {
     let bars = histogram.bars();
     let most = bars.iter().map(|(_, ops)| *ops).max().unwrap_or(1);
     let row = |(below, ops): (u64, u64)| json!({ "below": format!("< {below}"), "ops": ops, "bar": "#".repeat((ops * BAR).div_ceil(most) as usize) });
     let rows: Vec<_> = bars.into_iter().map(row).collect();
-    table(&[(&format!("{} US", name.to_uppercase()), "below"), ("OPS", "ops"), ("", "bar")], &rows)
+    Text::table(&[(&format!("{} US", name.to_uppercase()), "below"), ("OPS", "ops"), ("", "bar")], &rows)
 }
 
 #[cfg(test)]

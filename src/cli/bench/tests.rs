@@ -14,6 +14,8 @@ use skep_base::types::api::{
 use skep_base::types::limits::MAX_FRAME_BYTES;
 use skep_base::types::object::{Annotations, Resource};
 use skep_base::types::{ChangeId, ClusterId, Code, Lineage, NodeId, Object, Revision, Status};
+use skep_deploy::command::progress::Progress;
+use skep_deploy::command::ui::{Form, Ui};
 
 #[derive(Default)]
 struct State {
@@ -123,6 +125,10 @@ fn serve_one(mut stream: UnixStream, state: &Mutex<State>) {
     }
 }
 
+fn no_progress() -> Progress {
+    Progress::new(&Ui::new(Form::Text), true)
+}
+
 fn drive(work: Work, clients: usize, total: u64, refuse_every: Option<usize>) -> (Measured, Arc<Mutex<State>>) {
     drive_groups(work, clients, total, refuse_every, (1, 0))
 }
@@ -155,7 +161,7 @@ fn plan() -> BenchPlan {
         extension: "bench-test".to_owned(),
         object: Some(ObjectId(1)),
         overwrite: Vec::new(),
-        progress: false,
+
         stop: Arc::default(),
     }
 }
@@ -174,7 +180,7 @@ fn drive_plan(plan: BenchPlan, refuse_every: Option<usize>) -> (Measured, Arc<Mu
         }
     });
     let plan = BenchPlan { sockets: vec![path], ..plan };
-    (driver::drive(&plan).unwrap(), state)
+    (driver::drive(&plan, no_progress()).unwrap(), state)
 }
 
 #[test]
@@ -261,7 +267,7 @@ fn a_manager_that_goes_away_ends_the_run() {
         read_frame(&mut stream).unwrap();
     });
     let plan = BenchPlan { work: Work::Read, sockets: vec![path], stale: true, ..plan() };
-    let failure = driver::drive(&plan).unwrap_err();
+    let failure = driver::drive(&plan, no_progress()).unwrap_err();
     assert_eq!(failure.exit, Exit::Unavailable);
     server.join().unwrap();
 }

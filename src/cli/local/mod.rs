@@ -9,6 +9,7 @@ use std::process::Command;
 use clap::Subcommand;
 
 use skep_deploy::command::exit::Failure;
+use skep_deploy::command::ui::Ui;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum LocalCommand {
@@ -137,7 +138,7 @@ impl LocalCommand {
 }
 
 /// Replaces this process with the script, and returns only if that fails.
-pub fn run(command: &LocalCommand, json: bool) -> Failure {
+pub fn run(command: &LocalCommand, ui: &Ui) -> Failure {
     let binary = match std::env::current_exe() {
         Ok(binary) => binary,
         Err(error) => return Failure::internal(format!("cannot find skep's own binary: {error}")),
@@ -145,9 +146,7 @@ pub fn run(command: &LocalCommand, json: bool) -> Failure {
     // As an argument, the script would fill the output of `ps`.
     let mut bash = Command::new("bash");
     bash.args(["-c", "eval \"unset SKEP_SCRIPT; $SKEP_SCRIPT\"", "skep-local"]).env("SKEP_SCRIPT", SCRIPT);
-    if json {
-        bash.arg("--json");
-    }
+    bash.args(ui.pick(Some("--json"), None));
     let error = bash.args(command.arguments()).env("SKEP_BIN", binary).exec();
     Failure::internal(format!("cannot run bash: {error}")).with_hint("`skep local` needs bash 4.4 or later")
 }

@@ -24,7 +24,7 @@ use skep_daemon::doctor::{self, facts};
 use skep_daemon::findings::rows;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::Output;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::command::{objects, sudo};
 use skep_transport::client::Client;
 
@@ -48,7 +48,7 @@ No secrets, keys, tokens, or contents of objects and log entries are in it.
 ";
 
 /// `skep debug bundle`.
-pub fn run(common: &Common, args: &BundleArgs, out: &mut Output) -> Ended {
+pub fn run(common: &Common, args: &BundleArgs, ui: &Ui) -> Ended {
     let attempted = || format!("cannot write the bundle {}", args.file.display());
     if args.file == Path::new("-") {
         let files = collect(common)?;
@@ -69,10 +69,10 @@ pub fn run(common: &Common, args: &BundleArgs, out: &mut Output) -> Ended {
     }
     sudo::give_to_caller(&file, &args.file);
     let size = file.metadata().map_or(0, |metadata| metadata.len());
-    match out.json {
-        true => out.document(&json!({ "file": args.file, "bytes": size }))?,
-        false => out.line(&format!("wrote {} ({} KiB); it holds no secrets", args.file.display(), size / 1024))?,
-    };
+    ui.report(
+        &json!({ "file": args.file, "bytes": size }),
+        format!("wrote {} ({} KiB); it holds no secrets", args.file.display(), size / 1024),
+    )?;
     Ok(Exit::Done)
 }
 
@@ -139,7 +139,7 @@ fn collect(common: &Common) -> Result<Vec<(String, Vec<u8>)>, Failure> {
     let findings = doctor::examine(&facts);
     let mut bundle = Bundle::default();
     bundle.text("README.txt", README);
-    bundle.text("doctor.txt", doctor::lines(&findings).join("\n") + "\n");
+    bundle.text("doctor.txt", doctor::lines(&findings));
     bundle.json("doctor.json", &rows(&findings));
     match &facts.manager {
         Ok(told) => {

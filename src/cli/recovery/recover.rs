@@ -10,67 +10,57 @@ use crate::recovery_args::RecoverArgs;
 use skep_base::sys::lookup;
 use skep_base::types::MemberRole;
 use skep_daemon::run::STOPPED_FILE;
+use skep_deploy::command::address;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::data_dir;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit};
-use skep_deploy::command::output::{Output, warn};
-use skep_deploy::command::{address, question};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_node::recover::{Basis, Found, Recovered, Recovery};
 
 /// `skep recover`.
-pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {
-    let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
+pub fn run(common: &Common, args: &RecoverArgs, ui: &Ui) -> Ended {
+    let advertised = address::advertised(args.advertise.as_deref(), ui)?;
     let dir = data_dir(common)?;
     let shown = dir.display().to_string();
-    let unlock = key_for(&args.unlock, &dir)?;
+    let unlock = key_for(ui, &args.unlock, &dir)?;
     let basis = if args.from_snapshot { Basis::Snapshot } else { Basis::Log };
     let recovery = Recovery::open(&dir, basis, unlock.as_ref())?;
     let found = recovery.found().clone();
-    if !out.json {
-        out.text(&describe(&found, &shown))?;
-        out.flush()?;
-    }
-    warn_of_listening_managers(&found, out.json);
+    ui.print(describe(&found, &shown))?;
+    warn_of_listening_managers(&found, ui);
     if args.dry_run {
-        if out.json {
-            out.document(&report(&found, None))?;
-        } else {
-            if !others(&found).is_empty() {
-                out.line(WHICH_ONE)?;
-            }
-            out.line("dry run: nothing was changed")?;
+        let mut text = Text::new();
+        if !others(&found).is_empty() {
+            text.line(WHICH_ONE);
         }
+        text.line("dry run: nothing was changed");
+        ui.report(&report(&found, None), text)?;
         return Ok(Exit::Done);
     }
-    question::ask(&warning(&found, &shown), args.yes, out.json, std::io::stdin().lock())?;
+    ui.confirm(warning(&found, &shown), args.yes)?;
     let recovered = recovery.carry_out(advertised.clone())?;
     // Why the former manager stopped by itself is no advice for the new one.
     let _ = std::fs::remove_file(dir.join(STOPPED_FILE));
-    if out.json {
-        out.document(&report(&found, Some(&recovered)))?;
-    } else {
-        let is_older = found.from_snapshot || found.left_out.is_some();
-        out.text(&next(&recovered, is_older, &shown, advertised.as_deref()))?;
-    }
+    let is_older = found.from_snapshot || found.left_out.is_some();
+    ui.report(&report(&found, Some(&recovered)), next(&recovered, is_older, &shown, advertised.as_deref()))?;
     Ok(Exit::Done)
 }
 
 /// Warns if most managers take connections, because the swarm then probably works. An open port proves no manager, so this
 /// refuses nothing.
-fn warn_of_listening_managers(found: &Found, json: bool) {
+fn warn_of_listening_managers(found: &Found, ui: &Ui) {
     let voters = found.members.iter().map(|(member, _)| member).filter(|member| member.role == MemberRole::Voter);
     let needed = voters.clone().count() / 2 + 1;
     let others = voters.filter(|member| member.node_id != found.node_id);
     let listening: Vec<String> =
-        others.filter(|member| listens(&member.addr)).map(|member| clean(&member.addr)).collect();
+        others.filter(|member| listens(&member.addr)).map(|member| member.addr.clone()).collect();
     if listening.len() >= needed {
         let text = format!(
             "most managers still take connections ({}), so the swarm may work without this one; see `skep status` there, \
              because a recovery makes a second swarm",
             listening.join(", ")
         );
-        warn(json, &text);
+        ui.warn(&text);
     }
 }
 
@@ -83,37 +73,38 @@ fn others(found: &Found) -> Vec<String> {
     let others = found.members.iter().filter(|(member, _)| member.node_id != found.node_id);
     others
         .map(|(member, name)| {
-            let name = if name.is_empty() { member.node_id.to_string() } else { clean(name) };
-            format!("{name} at {}", clean(&member.addr))
+            let name = if name.is_empty() { member.node_id.to_string() } else { name.clone() };
+            format!("{name} at {}", member.addr)
         })
         .collect()
 }
 
-fn describe(found: &Found, dir: &str) -> String {
-    let mut text = format!("{dir} holds manager {} of swarm {}\n", found.node_id, found.cluster_id);
+fn describe(found: &Found, dir: &str) -> Text {
+    let mut text = Text::of([format!("{dir} holds manager {} of swarm {}", found.node_id, found.cluster_id)]);
     let taken = if found.from_snapshot { "snapshot  of index" } else { "log       up to index" };
-    text.push_str(&format!("  {taken} {}, term {}; revision {}\n", found.last.index, found.last.term, found.revision));
+    text.line(format!("  {taken} {}, term {}; revision {}", found.last.index, found.last.term, found.revision));
+    let mut remark = |line: &str| text.line(format!("            {line}"));
     if let Some(end) = found.left_out {
-        text.push_str(&format!(
-            "            the log continues to index {end} at least; its entries after the snapshot may have been \
-             acknowledged,\n            and are left out\n"
+        remark(&format!(
+            "the log continues to index {end} at least; its entries after the snapshot may have been acknowledged,"
         ));
+        remark("and are left out");
     }
     if found.uncommitted > 0 {
-        text.push_str(&format!(
-            "            {} of these entries were not known to be committed; they are kept, because they may have \
-             been acknowledged,\n            and the objects that they wrote get new versions\n",
+        remark(&format!(
+            "{} of these entries were not known to be committed; they are kept, because they may have been acknowledged,",
             found.uncommitted
         ));
+        remark("and the objects that they wrote get new versions");
     }
     if found.unfinished {
-        text.push_str("            an unfinished last write, which was never acknowledged, is left out\n");
+        remark("an unfinished last write, which was never acknowledged, is left out");
     }
     let objects: Vec<String> = found.objects.iter().map(|(kind, count)| format!("{count} {}", kind.name())).collect();
-    text.push_str(&format!("  objects   {}\n", objects.join(", ")));
+    text.line(format!("  objects   {}", objects.join(", ")));
     let others = others(found);
     let dropped = if others.is_empty() { "nobody".to_owned() } else { others.join(", ") };
-    text.push_str(&format!("  dropped   {dropped}\n"));
+    text.line(format!("  dropped   {dropped}"));
     text
 }
 
@@ -147,13 +138,11 @@ fn warning(found: &Found, dir: &str) -> String {
     format!("This makes the manager in {dir} a swarm of its own, with a new history. {rest}")
 }
 
-fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str>) -> String {
+fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str>) -> Text {
     let start = match advertise {
         Some(addr) => format!(
-            "start this manager with its usual options and `--advertise {}` (under systemd, edit the unit): `skep \
-             run --data-dir {dir} --advertise {}`",
-            clean(addr),
-            clean(addr)
+            "start this manager with its usual options and `--advertise {addr}` (under systemd, edit the unit): `skep \
+             run --data-dir {dir} --advertise {addr}`"
         ),
         None => format!("start this manager with its usual options: `skep run --data-dir {dir}`"),
     };
@@ -182,24 +171,33 @@ fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str
              with `--peer HOST:PORT` first, because the tasks of a worker that stays away for two minutes are replaced"
         }
     };
-    format!(
-        "This manager is a swarm of its own now: lineage {}, revision {}.\n\
-         The old log is kept in {}; remove it once the swarm works.\n\
-         Next:\n\
-         1. {start}\n\
-         2. on each other manager, before it starts again: stop the node's tasks (`skep shim --stop --data-dir \
-         DIR`), move its data directory away\n\
-         3. join it again: `skep run --join {} --token-file FILE`, with the token that `skep token show --role \
-         manager` prints here; the tokens are unchanged\n\
-         4. the lost managers stay in `skep node ls` as down: `skep node rm ID` removes them; {workers}\n\
-         Keep each data directory that you move away: it holds that node's volumes. After the node has joined, carry \
-         them over (`mv -T OLD/volumes DIR/volumes`), and run `skep volume release NAME --node NODE` for each.\n\
-         {lock}{older}",
-        recovered.lineage,
-        recovered.revision,
-        recovered.aside.display(),
-        clean(&recovered.addr),
-    )
+    let mut text = Text::of([
+        format!(
+            "This manager is a swarm of its own now: lineage {}, revision {}.",
+            recovered.lineage, recovered.revision
+        ),
+        format!("The old log is kept in {}; remove it once the swarm works.", recovered.aside.display()),
+    ]);
+    text.line("Next:");
+    text.line(format!("1. {start}"));
+    text.line(
+        "2. on each other manager, before it starts again: stop the node's tasks (`skep shim --stop --data-dir \
+         DIR`), move its data directory away",
+    );
+    text.line(format!(
+        "3. join it again: `skep run --join {} --token-file FILE`, with the token that `skep token show --role \
+         manager` prints here; the tokens are unchanged",
+        recovered.addr
+    ));
+    text.line(format!(
+        "4. the lost managers stay in `skep node ls` as down: `skep node rm ID` removes them; {workers}"
+    ));
+    text.line(
+        "Keep each data directory that you move away: it holds that node's volumes. After the node has joined, carry \
+         them over (`mv -T OLD/volumes DIR/volumes`), and run `skep volume release NAME --node NODE` for each.",
+    );
+    text.append(&Text::block(&format!("{lock}{older}")));
+    text
 }
 
 fn report(found: &Found, recovered: Option<&Recovered>) -> Value {

@@ -23,13 +23,13 @@ use skep_base::types::workload::volumes::Claim;
 use skep_base::types::{Code, Status, Timestamp};
 use skep_consensus::store::State;
 use skep_daemon::advertise;
+use skep_deploy::command::address;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{SYSTEM_DATA_DIR, data_dir, require_local};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{Output, warn};
 use skep_deploy::command::progress::Progress;
-use skep_deploy::command::{address, question};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::images::blobs::{BLOBS_DIR, Blobs};
 use skep_manager::images::names;
 use skep_manager::{https, records};
@@ -37,10 +37,10 @@ use skep_node::restore;
 use skep_worker::restic::{Repository, Restic};
 
 /// Runs `skep backup restore --from`. The restored swarm is on standby.
-pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Output) -> Ended {
+pub fn restore(common: &Common, args: &RestoreArgs, address: &str, ui: &Ui) -> Ended {
     require_local(common)?;
-    let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
-    let location = args.source.location(address, out.json)?;
+    let advertised = address::advertised(args.advertise.as_deref(), ui)?;
+    let location = args.source.location(address, ui)?;
     let key = args.source.key()?;
     let dir = data_dir(common)?;
     restore::check_empty(&dir).map_err(|error| match skep_node::phase(&dir) {
@@ -58,11 +58,11 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
     let repository = restic.repository(&Part::swarm()).map_err(failed)?;
     let found = repository.contents().map_err(failed)?;
     if found.read_fault.is_some() {
-        warn(out.json, "restic cannot read some snapshots of the swarm, so a newer backup may be missing here");
+        ui.warn("restic cannot read some snapshots of the swarm, so a newer backup may be missing here");
     }
     let copies = pick::oldest_first(found.copies());
     if let Some(warning) = pick::clock_warning("the swarm", &copies) {
-        warn(out.json, &warning);
+        ui.warn(&warning);
     }
     let (copy, until) = choose(&copies, args.at.as_ref())?;
 
@@ -79,22 +79,20 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
     let next = next_steps(&opened.state, &dir, args);
     let state = skep_node::prepare_standby(opened.state, standby, location, key)?;
     restore::check(&dir, &state)?;
-    if !out.json {
-        out.text(&contents)?;
-        out.flush()?;
-    }
+    ui.print(&contents)?;
 
-    let mut summary = format!("dry run: the swarm can be restored to {}; nothing was changed\n", dir.display());
+    let mut summary =
+        Text::of([format!("dry run: the swarm can be restored to {}; nothing was changed", dir.display())]);
     if !args.dry_run {
         let question = format!(
             "This restores the swarm in {}. It stays on standby, and leaves a living swarm alone, until `skep backup \
              resume`.",
             dir.display()
         );
-        question::ask(&question, args.yes, out.json, io::stdin().lock())?;
+        ui.confirm(&question, args.yes)?;
         let blobs = names::blobs(&state);
         let name = args.name.as_deref().map(clean);
-        let images = || restore_images(&repository, copy, &blobs, &dir, out.json);
+        let images = || restore_images(&repository, copy, &blobs, &dir, ui);
         let restored = restore::restore_with(&dir, state, name, &new_machines_addr(advertised), images)?;
         report["restored"] = json!({
             "node_id": restored.node_id,
@@ -102,14 +100,10 @@ pub fn restore(common: &Common, args: &RestoreArgs, address: &str, mut out: Outp
             "addr": restored.addr,
             "data_dir": dir.display().to_string(),
         });
-        summary = format!("{} holds the swarm now, on standby. Next:\n{next}", dir.display());
+        summary = format!("{} holds the swarm now, on standby. Next:", dir.display()).into();
+        summary.append(&next);
     }
-    if out.json {
-        out.document(&report)?;
-    } else {
-        out.text(&summary)?;
-    }
-    out.flush()?;
+    ui.report(&report, &summary)?;
     DONE
 }
 
@@ -176,37 +170,36 @@ fn choose_newest(copies: &[GoodCopy], until: Option<Timestamp>) -> Result<&GoodC
     let mut listed = Vec::new();
     for GoodCopy { snapshot, time, hostname, lineage, ancestors, .. } in newest_by_lineage.into_values() {
         let origin = ancestors.first().map(|parent| format!(", restored from {parent}")).unwrap_or_default();
-        listed.push(clean(&format!("{snapshot:.8} of {time} by {hostname} (lineage {lineage}{origin})")));
+        listed.push(format!("{snapshot:.8} of {time} by {hostname} (lineage {lineage}{origin})"));
     }
     let why = format!("several swarms have written here, and their newest backups are {}", listed.join("; "));
     Err(Failure::refused(Code::FailedPrecondition, why).with_hint("choose one with --at ID"))
 }
 
 /// Describes a copy of the swarm for people: its nodes, services, volumes and images.
-fn contents(state: &State, copy: &GoodCopy) -> String {
+fn contents(state: &State, copy: &GoodCopy) -> Text {
     let listed = |names: BTreeSet<String>| match names.len() {
         0 => "none".to_owned(),
-        1..=LISTED_NAMES => clean(&names.into_iter().collect::<Vec<_>>().join(", ")),
+        1..=LISTED_NAMES => names.into_iter().collect::<Vec<_>>().join(", "),
         count => count.to_string(),
     };
     let claims = records::list::<Claim>(state).filter(|claim| !claim.is_place());
-    format!(
-        "backup {:.8} of the swarm, made {} ({}) on {}\n  nodes     {}\n  services  {}\n  volumes   {}\n  images    {} \
-         pushed ({})\n",
-        clean(&copy.snapshot),
-        ago(copy.time, Timestamp(wall_ms())),
-        copy.time,
-        clean(&copy.hostname),
-        listed(state.nodes().map(|node| node.description.hostname.clone()).collect()),
-        listed(state.services().map(|service| service.spec.annotations.name.clone()).collect()),
-        listed(claims.map(|claim| claim.name).collect()),
-        names::fingerprint(state).len(),
-        binary_size(names::blobs(state).iter().map(|blob| blob.size).sum()),
-    )
+    let age = ago(copy.time, Timestamp(wall_ms()));
+    let images_size = binary_size(names::blobs(state).iter().map(|blob| blob.size).sum());
+    Text::of([
+        format!("backup {:.8} of the swarm, made {age} ({}) on {}", copy.snapshot, copy.time, copy.hostname),
+        format!("  nodes     {}", listed(state.nodes().map(|node| node.description.hostname.clone()).collect())),
+        format!(
+            "  services  {}",
+            listed(state.services().map(|service| service.spec.annotations.name.clone()).collect())
+        ),
+        format!("  volumes   {}", listed(claims.map(|claim| claim.name).collect())),
+        format!("  images    {} pushed ({images_size})", names::fingerprint(state).len()),
+    ])
 }
 
 /// Returns the numbered steps that the user must take after the restore.
-fn next_steps(state: &State, dir: &Path, args: &RestoreArgs) -> String {
+fn next_steps(state: &State, dir: &Path, args: &RestoreArgs) -> Text {
     let mut own = String::new();
     if let Some(name) = &args.name {
         own += &format!(" --name {name}");
@@ -244,7 +237,7 @@ fn next_steps(state: &State, dir: &Path, args: &RestoreArgs) -> String {
         );
     }
     steps.push("restore the volumes and start the services: `skep backup resume` (in a drill, add --drill)".to_owned());
-    steps.iter().zip(1..).map(|(step, number)| format!("{number}. {step}\n")).collect()
+    Text::of(steps.iter().zip(1..).map(|(step, number)| format!("{number}. {step}")))
 }
 
 /// Restores the blobs of the pushed images into the data directory `dir`. A blob that is missing or damaged in the copy
@@ -254,7 +247,7 @@ fn restore_images(
     copy: &GoodCopy,
     blobs: &BTreeSet<Blob>,
     dir: &Path,
-    is_json: bool,
+    ui: &Ui,
 ) -> Result<(), Failure> {
     let unwritten = |error: io::Error| {
         Failure::internal(format!("cannot write the images to {}: {error}", dir.display()))
@@ -267,7 +260,7 @@ fn restore_images(
     if !wanted.is_empty()
         && let Some(snapshot) = &copy.images
     {
-        let mut progress = Progress::new(is_json);
+        let mut progress = Progress::new(ui, false);
         let total = blobs.iter().map(|blob| blob.size).sum();
         store.check_space(total).map_err(unwritten)?;
         let mut show = |done: u64, _: u64| {
@@ -286,10 +279,7 @@ fn restore_images(
         }
     }
     if missing > 0 {
-        warn(
-            is_json,
-            &format!("the backup lacks {missing} of the {} files of pushed images; push them again", blobs.len()),
-        );
+        ui.warn(&format!("the backup lacks {missing} of the {} files of pushed images; push them again", blobs.len()));
     }
     tree::remove(&staged).map_err(unwritten)
 }

@@ -1,6 +1,5 @@
 //! `skep backup restore`, which restores a swarm on an empty machine from a backup file or a repository.
 
-use std::io;
 use std::path::Path;
 
 use serde_json::json;
@@ -9,29 +8,29 @@ use super::repository::{self, manager_addr};
 use crate::recovery_args::RestoreArgs;
 use crate::swarm::backup::inspect::open;
 use crate::swarm::backup::save::{WITHOUT_IMAGES, is_stream, shown};
+use skep_deploy::command::address;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::data_dir;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::{Output, warn};
-use skep_deploy::command::{address, question};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::images::names;
 use skep_node::restore;
 
 /// Runs `skep backup restore`.
-pub fn run(common: &Common, args: &RestoreArgs, out: Output) -> Ended {
+pub fn run(common: &Common, args: &RestoreArgs, ui: &Ui) -> Ended {
     if let Some(file) = &args.file {
         let attempted = || format!("cannot restore {}", shown(file));
-        return restore(common, args, file, out).map_err(|failure| failure.while_attempting(attempted));
+        return restore(common, args, file, ui).map_err(|failure| failure.while_attempting(attempted));
     }
     let address = args.from.as_deref().expect("the grammar requires a file or --from");
-    repository::restore(common, args, address, out)
+    repository::restore(common, args, address, ui)
         .map_err(|failure| failure.while_attempting(|| "cannot restore the swarm".to_owned()))
 }
 
 /// Runs `skep backup restore FILE`.
-fn restore(common: &Common, args: &RestoreArgs, file: &Path, mut out: Output) -> Ended {
-    let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
+fn restore(common: &Common, args: &RestoreArgs, file: &Path, ui: &Ui) -> Ended {
+    let advertised = address::advertised(args.advertise.as_deref(), ui)?;
     if args.passphrase.is_stdin() && !args.yes && !args.dry_run {
         return Err(Failure::usage("the passphrase comes from standard input, so the question cannot be answered")
             .with_hint("add --yes"));
@@ -45,19 +44,14 @@ fn restore(common: &Common, args: &RestoreArgs, file: &Path, mut out: Output) ->
     let opened = open(file, &args.passphrase)?;
     restore::check(&dir, &opened.state)?;
     if !names::fingerprint(&opened.state).is_empty() {
-        warn(out.json, WITHOUT_IMAGES);
+        ui.warn(WITHOUT_IMAGES);
     }
-    if !out.json {
-        out.text(&opened.text())?;
-        out.flush()?;
-    }
+    ui.print(opened.text())?;
     if args.dry_run {
-        if out.json {
-            out.document(&opened.report())?;
-        } else {
-            out.line(&format!("dry run: the backup can be restored to {}; nothing was changed", dir.display()))?;
-        }
-        out.flush()?;
+        ui.report(
+            &opened.report(),
+            format!("dry run: the backup can be restored to {}; nothing was changed", dir.display()),
+        )?;
         return Ok(Exit::Done);
     }
 
@@ -66,7 +60,7 @@ fn restore(common: &Common, args: &RestoreArgs, file: &Path, mut out: Output) ->
          be replaced. If they still run, there will be two swarms.",
         dir.display()
     );
-    question::ask(&question, args.yes, out.json, io::stdin().lock())?;
+    ui.confirm(&question, args.yes)?;
     let addr = manager_addr(advertised.clone());
     let mut report = opened.report();
     let locks = opened.state.cluster().is_some_and(|cluster| cluster.unlock_key().is_some());
@@ -77,20 +71,17 @@ fn restore(common: &Common, args: &RestoreArgs, file: &Path, mut out: Output) ->
         ""
     };
     let restored = restore::restore(&dir, opened.state, args.name.as_deref().map(clean), &addr)?;
-    if out.json {
-        report["restored"] = json!({
-            "node_id": restored.node_id,
-            "raft_id": restored.raft_id,
-            "lineage": restored.lineage,
-            "revision": restored.revision,
-            "addr": restored.addr,
-            "data_dir": dir.display().to_string(),
-            "locks": locks,
-        });
-        out.document(&report)?;
-    } else {
-        out.text(&format!(
-            "{dir} holds the swarm now: manager {}, lineage {}, revision {}.\n\
+    report["restored"] = json!({
+        "node_id": restored.node_id,
+        "raft_id": restored.raft_id,
+        "lineage": restored.lineage,
+        "revision": restored.revision,
+        "addr": restored.addr,
+        "data_dir": dir.display().to_string(),
+        "locks": locks,
+    });
+    let text = format!(
+        "{dir} holds the swarm now: manager {}, lineage {}, revision {}.\n\
              Next:\n\
              1. start it: `skep run --data-dir {dir}{with}`\n\
              2. on each other manager: stop the node's tasks (`skep shim --stop --data-dir DIR`), move the old data \
@@ -103,13 +94,12 @@ fn restore(common: &Common, args: &RestoreArgs, file: &Path, mut out: Output) ->
              4. nodes that were removed after the backup are members again: remove them with `skep node rm --force \
              NODE`\n\
              {lock}",
-            restored.node_id,
-            restored.lineage,
-            restored.revision,
-            dir = dir.display(),
-            with = advertised.as_ref().map(|addr| format!(" --advertise {addr}")).unwrap_or_default(),
-        ))?;
-    }
-    out.flush()?;
+        restored.node_id,
+        restored.lineage,
+        restored.revision,
+        dir = dir.display(),
+        with = advertised.as_ref().map(|addr| format!(" --advertise {addr}")).unwrap_or_default(),
+    );
+    ui.report(&report, Text::block(&text))?;
     Ok(Exit::Done)
 }

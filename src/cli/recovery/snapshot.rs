@@ -13,11 +13,11 @@ use skep_consensus::store::{SnapshotDecoder, State};
 use skep_consensus::wal::{SnapshotFile, WalError};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::Output;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_node::repair::data_keys;
 
 /// `skep snapshot inspect`.
-pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ended {
+pub fn run(common: &Common, ui: &Ui, command: &SnapshotCommand) -> Ended {
     let SnapshotCommand::Inspect { file, unlock } = command;
     let attempted = || format!("cannot read the snapshot {}", file.display());
     let whole = |error: &WalError| Failure { attempted: attempted(), ..failed(file, error) };
@@ -26,7 +26,7 @@ pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ende
     let dir = beside.or_else(|| common.data_dir.clone());
     let keys = match &dir {
         Some(dir) => {
-            let key = key_for(unlock, dir)?;
+            let key = key_for(ui, unlock, dir)?;
             data_keys(dir, key.as_ref()).map_err(|error| Failure::from(error).while_attempting(attempted))?
         }
         None => None,
@@ -60,7 +60,7 @@ pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ende
     if !same {
         return Err(broken("its state does not match its header".to_owned()));
     }
-    show(out, header, &state)?;
+    show(ui, header, &state)?;
     Ok(Exit::Done)
 }
 
@@ -70,7 +70,7 @@ fn around(file: &Path) -> Option<PathBuf> {
     raft.ends_with("raft").then(|| raft.parent().map(Path::to_owned))?
 }
 
-fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure> {
+fn show(ui: &Ui, mut value: Value, state: &State) -> Result<(), Failure> {
     let members = state.members().values().map(|member| {
         json!({ "raft_id": member.raft_id, "node_id": member.node_id, "addr": member.addr, "role": member.role })
     });
@@ -82,10 +82,7 @@ fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure
     value["members"] = members.collect();
     value["objects"] = objects.collect();
     value["hash"] = format!("{:032x}", state.hash()).into();
-    if out.json {
-        out.document(&value)?;
-        return Ok(());
-    }
+
     let text = |key: &str| value[key].to_string().trim_matches('"').to_owned();
     let mut lines = vec![
         format!("{}  index {}, term {}, {} bytes", text("file"), text("index"), text("term"), text("bytes")),
@@ -97,8 +94,5 @@ fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure
         format!("  member {}  {}  {}  {role}", member.raft_id, member.node_id, member.addr)
     }));
     lines.extend(kinds.map(|kind| format!("  {kind}  {} objects, {} bytes", state.count(kind), state.bytes(kind))));
-    for line in lines {
-        out.line(&skep_deploy::command::escape::clean(&line))?;
-    }
-    Ok(())
+    ui.report(&value, Text::of(lines))
 }

@@ -16,20 +16,19 @@ use skep_consensus::wal::repair::{CutOff, Plan};
 use skep_consensus::wal::{Found, WalError, inspect};
 use skep_daemon::doctor::facts::first_damage;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::{Output, Written};
-use skep_deploy::command::question;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::command::unlock_key::{self, UnlockArgs};
 use skep_node::repair::{self, Repair};
 
 /// `skep wal`.
-pub fn run(out: &mut Output, command: &WalCommand) -> Ended {
+pub fn run(ui: &Ui, command: &WalCommand) -> Ended {
     match command {
-        WalCommand::Inspect { dir, unlock } => look(out, dir, unlock),
-        WalCommand::Repair { dir, yes, dry_run, unlock } => mend(out, dir, *yes, *dry_run, unlock),
+        WalCommand::Inspect { dir, unlock } => look(ui, dir, unlock),
+        WalCommand::Repair { dir, yes, dry_run, unlock } => mend(ui, dir, *yes, *dry_run, unlock),
     }
 }
 
-fn look(out: &mut Output, dir: &Path, args: &UnlockArgs) -> Ended {
+fn look(ui: &Ui, dir: &Path, args: &UnlockArgs) -> Ended {
     let raft = dir.join("raft");
     // A key that cannot be read is a finding of whoever starts from it; the headers can be looked at.
     let around = if raft.is_dir() { dir } else { dir.parent().unwrap_or(dir) };
@@ -55,25 +54,17 @@ fn look(out: &mut Output, dir: &Path, args: &UnlockArgs) -> Ended {
         return Err(Failure::refused(Code::NotFound, format!("{} holds no log", dir.display()))
             .with_hint("name a manager's data directory, such as /var/lib/skep"));
     }
-    if out.json {
-        out.document(&found.iter().map(row).collect())?;
-    } else {
-        for found in &found {
-            if let Written::Closed = out.line(&line(found))? {
-                break;
-            }
-        }
-    }
+    ui.report(&found.iter().map(row).collect(), Text::of(found.iter().map(line)))?;
     // A file that may not be read is no damaged one.
     failure.map_or_else(|| verdict(&found), |error| Err(failed(dir, &error)))
 }
 
 /// `skep wal repair`.
-fn mend(out: &mut Output, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArgs) -> Ended {
-    let unlock = key_for(args, dir)?;
+fn mend(ui: &Ui, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArgs) -> Ended {
+    let unlock = key_for(ui, args, dir)?;
     let Some(repair) = Repair::plan(dir, unlock.as_ref())? else {
         let said = format!("the log in {} is not damaged: there is nothing to repair", dir.display());
-        report(out, json!({ "damaged": false, "repaired": false }), &said)?;
+        report(ui, json!({ "damaged": false, "repaired": false }), &said)?;
         return Ok(Exit::Done);
     };
     let plan = repair.what().clone();
@@ -84,7 +75,7 @@ fn mend(out: &mut Output, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArg
         } else {
             "a repair may lose acknowledged changes, and this manager could not rejoin its swarm with this directory"
         };
-        report(out, plan_row(&plan, false), &format!("{shown}\n{verdict}\nnothing was changed"))?;
+        report(ui, plan_row(&plan, false), &format!("{shown}\n{verdict}\nnothing was changed"))?;
         return Ok(Exit::Damaged);
     }
     let question = if plan.covered {
@@ -101,13 +92,13 @@ fn mend(out: &mut Output, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArg
              After the repair this manager cannot rejoin its swarm; its data can only be used with `skep recover`."
         )
     };
-    question::ask(&question, yes, out.json, io::stdin().lock())
+    ui.confirm(Text::block(&question), yes)
         .map_err(|failure| failure.while_attempting(|| format!("cannot repair the log in {}", dir.display())))?;
     repair.carry_out()?;
     let next = next(dir, plan.covered);
     let said =
         format!("the log in {} was cut off; the removed part is in raft/lost+found\nNext: {next}", dir.display());
-    report(out, plan_row(&plan, true), &said)?;
+    report(ui, plan_row(&plan, true), &said)?;
     Ok(Exit::Done)
 }
 
@@ -125,8 +116,8 @@ fn next(dir: &Path, covered: bool) -> String {
     )
 }
 
-fn report(out: &mut Output, value: Value, text: &str) -> Result<(), Failure> {
-    if out.json { out.document(&value) } else { out.line(text) }.map(|_| ())
+fn report(ui: &Ui, value: Value, text: &str) -> Result<(), Failure> {
+    ui.report(&value, Text::block(text))
 }
 
 fn shown(plan: &Plan) -> String {
@@ -265,12 +256,12 @@ fn line(found: &Found) -> String {
 }
 
 /// Returns the key that unlocks `dir`, or `None` if `dir` is not locked. A person at a terminal is asked if no key was given.
-pub fn key_for(args: &UnlockArgs, dir: &Path) -> Result<Option<UnlockKey>, Failure> {
+pub fn key_for(ui: &Ui, args: &UnlockArgs, dir: &Path) -> Result<Option<UnlockKey>, Failure> {
     if !skep_node::is_locked(dir) {
         return Ok(None);
     }
     match unlock_key::given(args)? {
-        None if io::stdin().is_terminal() => unlock_key::ask().map(Some),
+        None if io::stdin().is_terminal() => unlock_key::ask(ui).map(Some),
         given => Ok(given),
     }
 }
@@ -279,6 +270,7 @@ pub fn key_for(args: &UnlockArgs, dir: &Path) -> Result<Option<UnlockKey>, Failu
 mod tests {
     use super::*;
     use skep_consensus::wal::BatchHeader;
+    use skep_deploy::command::ui::Form;
 
     fn batch() -> Found {
         let header = BatchHeader { length: 1, epoch: 1, number: 1, first: 7, entries: 3, previous: 0, payload_crc: 0 };
@@ -327,8 +319,8 @@ mod tests {
     #[test]
     fn a_directory_without_a_log_is_told_from_one_that_is_missing() {
         let check = |dir: &Path| {
-            let mut out = Output::new(Box::new(std::io::sink()), false);
-            run(&mut out, &WalCommand::Inspect { dir: dir.to_owned(), unlock: UnlockArgs::default() })
+            let ui = &Ui::new(Form::Text);
+            run(ui, &WalCommand::Inspect { dir: dir.to_owned(), unlock: UnlockArgs::default() })
                 .map_err(|failure| failure.exit)
         };
         let dir = tempfile::tempdir().expect("a temporary directory");

@@ -16,11 +16,10 @@ use skep_base::types::api::{
 use skep_base::types::object::Standing;
 use skep_deploy::command::args::{Common, WriteArgs};
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
 use skep_deploy::command::nodes::resolve_all;
-use skep_deploy::command::output::{Output, Written, table, tell};
 use skep_deploy::command::text::read_as;
+use skep_deploy::command::ui::{Text, Ui, Written};
 use skep_transport::client::{given_root, own_root};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -52,22 +51,18 @@ pub struct RotateArgs {
 }
 
 /// `skep ca`.
-pub fn run(common: &Common, command: &CaCommand, out: Output) -> Ended {
+pub fn run(common: &Common, command: &CaCommand, ui: &Ui) -> Ended {
     let exit = match command {
         CaCommand::Show => {
-            let mut context = CommandContext::open(common, out)?;
+            let mut context = CommandContext::open(common, ui)?;
             let report = report(&mut context)?;
-            match context.out.json {
-                true => context.out.document(&json!(report))?,
-                false => context.out.text(&shown(&report))?,
-            };
-            context.out.flush()?;
+            context.ui.report(&json!(report), shown(&report))?;
             Exit::Done
         }
         CaCommand::Rotate(args) => {
             // Read before a manager is asked: a person who types a key keeps no connection waiting.
             let root = root(args).map_err(|failure| failure.while_attempting(attempted))?;
-            rotate(&mut CommandContext::open(common, out)?, args, root)?
+            rotate(&mut CommandContext::open(common, ui)?, args, root)?
         }
     };
     Ok(exit)
@@ -94,9 +89,9 @@ fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> End
     let skip = resolve_all(context, &args.skip).map_err(|failure| failure.while_attempting(attempted))?;
     let write = Write::RotateRoot { root, skip, resume };
     let written = context.write(&args.write, write).map_err(|failure| failure.while_attempting(attempted))?;
-    if !args.skip.is_empty() && !context.out.json {
-        tell(
-            "hint: a skipped node without a new certificate is cut off when the rotation ends; it must join again, \
+    if !args.skip.is_empty() {
+        context.ui.hint(
+            "a skipped node without a new certificate is cut off when the rotation ends; it must join again, \
              with an empty data directory and a new token, after `skep shim --stop --data-dir DIR`",
         );
     }
@@ -108,20 +103,15 @@ fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> End
     if args.wait {
         return wait(context, report, &target);
     }
-    if context.out.json {
-        let under_way = report.rotation.is_some();
-        context.out.document(&json!({ "digest": target, "version": written.revision, "rotating": under_way }))?;
-    } else {
-        context.out.line(&target)?;
-        if let Some(rotation) = &report.rotation {
-            tell(&format!("{}; see `skep ca show`", progress(rotation)));
-            tell(
-                "hint: the rotation replaces all join tokens when it ends: print each with \
+    let under_way = report.rotation.is_some();
+    context.ui.report(&json!({ "digest": target, "version": written.revision, "rotating": under_way }), &target)?;
+    if let Some(rotation) = &report.rotation {
+        context.ui.note(format!("{}; see `skep ca show`", progress(rotation)));
+        context.ui.hint(
+            "the rotation replaces all join tokens when it ends: print each with \
                  `skep token show --role ROLE`, and repeat any `skep token create`",
-            );
-        }
+        );
     }
-    context.out.flush()?;
     Ok(Exit::Done)
 }
 
@@ -130,15 +120,14 @@ fn wait(context: &mut CommandContext, mut report: RootCaReport, target: &str) ->
     let deadline = context.is_limited.then(|| monotonic() + context.timeout);
     let mut told = None;
     loop {
-        let now = match &report.rotation {
+        let rotation = match &report.rotation {
             None if report.digest == target => {
                 wait_for_root_file(context, target);
-                let done = match context.out.json {
-                    true => json!({ "digest": target, "done": true }).to_string(),
-                    false => format!("the root certificate is {target}"),
-                };
-                context.out.line(&done)?;
-                context.out.flush()?;
+                context.ui.stream(
+                    || json!({ "digest": target, "done": true }),
+                    || format!("the root certificate is {target}"),
+                )?;
+                context.ui.flush()?;
                 return Ok(Exit::Done);
             }
             None => {
@@ -150,16 +139,14 @@ fn wait(context: &mut CommandContext, mut report: RootCaReport, target: &str) ->
             Some(rotation) if rotation.root.digest != target => {
                 return Err(superseded(&format!("the rotation now targets another root, {}", rotation.root.digest)));
             }
-            Some(rotation) => match context.out.json {
-                true => progress_json(rotation, target).to_string(),
-                false => progress(rotation),
-            },
+            Some(rotation) => rotation,
         };
+        let now = context.ui.pick(progress_json(rotation, target).to_string(), progress(rotation));
         if told.as_ref() != Some(&now) {
-            if let Written::Closed = context.out.line(&now)? {
+            if let Written::Closed = context.ui.stream(|| progress_json(rotation, target), || &now)? {
                 return Ok(Exit::Done);
             }
-            if let Written::Closed = context.out.flush()? {
+            if let Written::Closed = context.ui.flush()? {
                 return Ok(Exit::Done);
             }
             told = Some(now);
@@ -236,7 +223,7 @@ fn progress(rotation: &RotationReport) -> String {
                 Standing::NotAsked => String::new(),
                 _ => format!(" since {}", node.since),
             };
-            format!("{} ({}, {lost}{}{since})", clean(&node.name), node.role.name(), words(node))
+            format!("{} ({}, {lost}{}{since})", node.name, node.role.name(), words(node))
         })
         .collect();
     let more = waiting.saturating_sub(named.len() as u64);
@@ -255,46 +242,38 @@ fn words(node: &RotationNode) -> String {
         Standing::Asked => "told to renew",
         Standing::Signing => "its certificate is being issued",
         Standing::Issued => "its certificate is issued but not in use yet",
-        Standing::Failed => return format!("refused: {}", clean(&node.error)),
+        Standing::Failed => return format!("refused: {}", node.error),
         Standing::Converged => "done",
     }
     .to_owned()
 }
 
-fn shown(report: &RootCaReport) -> String {
-    let mut text = String::new();
-    let mut line = |key: &str, value: &str| text.push_str(&format!("{key:<9} {}\n", clean(value)));
-    let mut describe = |root: &RootCertificate| {
-        line("subject", &root.subject);
-        line("valid", &format!("from {} to {}", root.not_before, root.not_after));
-    };
+fn shown(report: &RootCaReport) -> Text {
+    let mut text = Text::new();
+    text.field("root", &report.digest);
     for root in &report.roots {
-        describe(root);
+        text.field("subject", &root.subject);
+        text.field("valid", format!("from {} to {}", root.not_before, root.not_after));
     }
-    text.insert_str(0, &format!("{:<9} {}\n", "root", report.digest));
     if !report.has_key {
-        text.push_str("warning   the swarm does not hold the key, and cannot sign certificates\n");
+        text.field("warning", "the swarm does not hold the key, and cannot sign certificates");
     }
     let Some(rotation) = &report.rotation else { return text };
     let RootCertificate { digest, subject, not_before, not_after, .. } = &rotation.root;
     let RotationReport { started_at, total, converged, waiting, waiting_for, skipped, .. } = rotation;
-    text.push_str(&format!("\nrotation  to {digest}\n"));
-    for (key, value) in [
-        ("subject", clean(subject)),
-        ("valid", format!("from {not_before} to {not_after}")),
-        ("since", started_at.to_string()),
-        ("nodes", format!("{converged} of {total} have certificates of the new root")),
-    ] {
-        text.push_str(&format!("{key:<9} {value}\n"));
-    }
+    text.line("");
+    text.field("rotation", format!("to {digest}"));
+    text.field("subject", subject);
+    text.field("valid", format!("from {not_before} to {not_after}"));
+    text.field("since", started_at);
+    text.field("nodes", format!("{converged} of {total} have certificates of the new root"));
     if !waiting_for.is_empty() {
-        text.push_str(&format!("\nwaiting for {}:\n{}", count(*waiting), nodes(waiting_for)));
+        text.section(format!("waiting for {}:", count(*waiting)));
+        text.append(&nodes(waiting_for));
     }
     if !skipped.is_empty() {
-        text.push_str(&format!(
-            "\nskipped; these nodes are cut off when the rotation ends, and must join again:\n{}",
-            nodes(skipped)
-        ));
+        text.section("skipped; these nodes are cut off when the rotation ends, and must join again:");
+        text.append(&nodes(skipped));
     }
     text
 }
@@ -303,7 +282,7 @@ fn count(nodes: u64) -> String {
     if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") }
 }
 
-fn nodes(nodes: &[RotationNode]) -> String {
+fn nodes(nodes: &[RotationNode]) -> Text {
     let rows: Vec<Value> = nodes
         .iter()
         .map(|node| {
@@ -325,7 +304,7 @@ fn nodes(nodes: &[RotationNode]) -> String {
         ("STATE", "state"),
         ("SINCE", "since"),
     ];
-    table(&columns, &rows)
+    Text::table(&columns, &rows)
 }
 
 /// Between two looks at how far it is.

@@ -18,8 +18,8 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::args::{Common, VersionArg, WriteArgs, boolean};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{Ended, Failure};
-use skep_deploy::command::output::{Output, tell, tell_first};
 use skep_deploy::command::steps::{document, milliseconds, show_written, write_and_show};
+use skep_deploy::command::ui::Ui;
 use skep_deploy::command::{parse, several};
 use skep_deploy::syntax::values;
 use skep_transport::client::Written;
@@ -112,12 +112,12 @@ impl ClusterCommand {
 }
 
 /// `skep cluster`.
-pub fn cluster(common: &Common, command: &ClusterCommand, mut out: Output) -> Ended {
+pub fn cluster(common: &Common, command: &ClusterCommand, ui: &Ui) -> Ended {
     if let ClusterCommand::Init(args) = command {
-        return init::init(common, args, &mut out).and_then(|exit| out.flush().and(Ok(exit)));
+        return init::init(common, args, ui);
     }
-    let mut context = CommandContext::open(common, out)?;
-    connected(&mut context, command).and_then(|exit| context.out.flush().and(Ok(exit)))
+    let mut context = CommandContext::open(common, ui)?;
+    connected(&mut context, command)
 }
 
 pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) -> Ended {
@@ -225,7 +225,7 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
             if *autolock == Some(false) {
                 // Before the change: after it nobody can show the key, even if the answer is lost.
                 if let Some(text) = unlock::parting(context).map_err(|failure| failure.while_attempting(attempted))? {
-                    tell_first(context.out.json, &text);
+                    context.ui.hint_first(&text);
                 }
             }
             if *autolock != Some(true) {
@@ -236,12 +236,10 @@ pub(super) fn connected(context: &mut CommandContext, command: &ClusterCommand) 
                 .map_err(|failure| unlock::in_doubt(failure, write, &key, UNLESS))
                 .map_err(|failure| failure.while_attempting(attempted))?;
             unlock::show(context).map_err(|failure| unlock::perhaps(failure, write, &key, UNLESS))?;
-            if !context.out.json {
-                tell(
-                    "hint: this is the unlock key; store it away from the managers. From its next start, each manager \
+            context.ui.hint(
+                "this is the unlock key; store it away from the managers. From its next start, each manager \
                  waits for this key (`skep unlock`). `skep unlock-key show` prints it again on any running manager",
-                );
-            }
+            );
             unlock::await_sealed_keys(context)
         }
     }

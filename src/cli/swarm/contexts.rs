@@ -9,8 +9,8 @@ use skep_base::types::{ClusterId, Code};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{Output, tell, warn};
 use skep_deploy::command::remote::{self, Context, LOCAL, MAX_LINE_BYTES, MAX_MANAGERS, SavedContexts};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::command::{address, unlock_key};
 use skep_transport::client::{Client, ManagerAddress, SshTarget};
 
@@ -44,56 +44,47 @@ pub enum ContextCommand {
     },
 }
 
-pub fn run(common: &Common, command: &ContextCommand, out: &mut Output) -> Ended {
+pub fn run(common: &Common, command: &ContextCommand, ui: &Ui) -> Ended {
     let saved = SavedContexts::of_user()?;
     match command {
         ContextCommand::Add { name, managers, force } => {
-            let context = add(common, &saved, name, managers, *force)
+            let context = add(ui, common, &saved, name, managers, *force)
                 .map_err(|failure| failure.while_attempting(|| "cannot add the context".to_owned()))?;
             let is_current = saved.current().is_ok_and(|current| current == *name);
-            match out.json {
-                true => out.document(&row(name, Some(&context), is_current))?,
-                false => out.line(name)?,
-            };
-            if !out.json && !is_current {
-                tell(&format!("hint: choose it with `skep context use {name}`, or with --context for one command"));
+            ui.report(&row(name, Some(&context), is_current), name)?;
+            if !is_current {
+                ui.hint(&format!("choose it with `skep context use {name}`, or with --context for one command"));
             }
         }
         ContextCommand::Use { name } => {
             saved.set_current(name)?;
-            warn_if_overridden(common);
-            match out.json {
-                true => out.document(&json!({ "name": name }))?,
-                false => out.line(name)?,
-            };
+            warn_if_overridden(ui, common);
+            ui.report(&json!({ "name": name }), name)?;
         }
-        ContextCommand::Ls(format) => list(common, &saved, format, out)?,
+        ContextCommand::Ls(format) => list(common, &saved, format, ui)?,
         ContextCommand::Rm { names } => {
             for name in names {
                 saved.remove(name)?;
                 if saved.current().is_ok_and(|current| current == *name) {
-                    warn(out.json, &format!("{name} was in use; commands fail until `skep context use` names another"));
+                    ui.warn(&format!("{name} was in use; commands fail until `skep context use` names another"));
                 }
-                if !out.json {
-                    out.line(name)?;
-                }
+                ui.print(name)?;
             }
-            if out.json {
-                out.document(&json!({ "removed": names }))?;
-            }
+            ui.print_json(&json!({ "removed": names }))?;
         }
     }
     DONE
 }
 
 /// Warns if later commands will not follow the context that was just chosen.
-pub(super) fn warn_if_overridden(common: &Common) {
+pub(super) fn warn_if_overridden(ui: &Ui, common: &Common) {
     if common.context.is_some() || !common.socket.is_empty() || common.data_dir.is_some() {
-        warn(common.json, "SKEP_CONTEXT, SKEP_SOCKET and SKEP_DATA_DIR come first, and one of them is set");
+        ui.warn("SKEP_CONTEXT, SKEP_SOCKET and SKEP_DATA_DIR come first, and one of them is set");
     }
 }
 
 fn add(
+    ui: &Ui,
     common: &Common,
     saved: &SavedContexts,
     name: &str,
@@ -115,11 +106,11 @@ fn add(
     }
     let context = if managers.iter().any(|manager| SshTarget::parse(Path::new(manager)).is_some()) {
         let context = Context { swarm: ClusterId(0), managers: managers.to_vec(), user: None, advertised: Vec::new() };
-        Context { swarm: find_swarm(common, &context)?, ..context }
+        Context { swarm: find_swarm(ui, common, &context)?, ..context }
     } else {
-        let complete = |it: &String| address::complete("the manager", it, Some(address::DEFAULT_PORT), common.json);
+        let complete = |it: &String| address::complete("the manager", it, Some(address::DEFAULT_PORT), ui);
         let managers = managers.iter().map(complete).collect::<Result<Vec<_>, _>>()?;
-        let line = unlock_key::read_unseen("context's line", MAX_LINE_BYTES)?;
+        let line = unlock_key::read_unseen(ui, "context's line", MAX_LINE_BYTES)?;
         let line = skep_base::text::token(&line).map_err(|why| Failure::usage(format!("standard input, {why}")))?;
         if line.is_empty() {
             return Err(Failure::usage("standard input is empty")
@@ -134,7 +125,7 @@ fn add(
 }
 
 /// Asks each machine for its swarm. Here `ssh` may ask a person, so that it learns each machine's key.
-fn find_swarm(common: &Common, context: &Context) -> Result<ClusterId, Failure> {
+fn find_swarm(ui: &Ui, common: &Common, context: &Context) -> Result<ClusterId, Failure> {
     let mut found = None;
     let mut failures = Vec::new();
     for (address, name) in context.addresses()?.into_iter().zip(&context.managers) {
@@ -156,34 +147,33 @@ fn find_swarm(common: &Common, context: &Context) -> Result<ClusterId, Failure> 
     }
     let Some((swarm, _)) = found else { return Err(failures.swap_remove(0)) };
     for failure in failures {
-        warn(common.json, &format!("{}; the context names it all the same", failure.message));
+        ui.warn(&format!("{}; the context names it all the same", failure.message));
     }
     Ok(swarm)
 }
 
 /// The current one is the one that other commands would follow now, which may be the line in `SKEP_CONTEXT`.
-fn list(common: &Common, saved: &SavedContexts, format: &FormatArg, out: &mut Output) -> Result<(), Failure> {
-    let selected = remote::select(common).inspect_err(|failure| warn(out.json, &failure.message));
+fn list(common: &Common, saved: &SavedContexts, format: &FormatArg, ui: &Ui) -> Result<(), Failure> {
+    let selected = remote::select(common).inspect_err(|failure| ui.warn(&failure.message));
     let mut rows = vec![row(LOCAL, None, matches!(selected, Ok(None)))];
     let selected = selected.ok().flatten();
     for name in saved.names()? {
-        let context = saved.read(&name).inspect_err(|it| warn(out.json, &format!("{name}: {}", it.message))).ok();
+        let context = saved.read(&name).inspect_err(|it| ui.warn(&format!("{name}: {}", it.message))).ok();
         rows.push(row(&name, context.as_ref(), selected.as_ref().is_some_and(|it| it.name.as_ref() == Some(&name))));
     }
     rows.extend(selected.filter(|it| it.name.is_none()).map(|it| row("$SKEP_CONTEXT", Some(&it.context), true)));
     if let Some(format) = format.unless_plain_table() {
-        return format.print_documents(out, &rows).map(drop);
+        return format.print_documents(ui, &rows).map(drop);
     }
-    if !out.json {
-        for row in &mut rows {
-            row["current"] = if row["current"] == true { "*" } else { "" }.into();
-            let managers = row["managers"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            row["managers"] = managers.collect::<Vec<_>>().join(",").into();
-        }
+    let document = json!(rows);
+    for row in &mut rows {
+        row["current"] = if row["current"] == true { "*" } else { "" }.into();
+        let managers = row["managers"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        row["managers"] = managers.collect::<Vec<_>>().join(",").into();
     }
     let columns =
         [("NAME", "name"), ("CURRENT", "current"), ("SWARM", "swarm"), ("USER", "user"), ("MANAGERS", "managers")];
-    out.rows(&columns, &rows).map(drop)
+    ui.report(&document, Text::table(&columns, &rows))
 }
 
 fn row(name: &str, context: Option<&Context>, is_current: bool) -> Value {

@@ -16,10 +16,9 @@ use skep_base::types::api::{Answer, Filter, QueryKind};
 use skep_base::types::object::{Node, NodeState};
 use skep_base::types::{Code, Kind, Object, Role, Status};
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Failure};
-use skep_deploy::command::output::tell;
 use skep_deploy::command::outside;
+use skep_deploy::command::ui::Text;
 use skep_manager::notify::judgement;
 
 /// What one node has found, or the finding that it has not answered.
@@ -43,30 +42,22 @@ struct Way {
 /// user gets the findings that `skep status` shows.
 pub fn run_for_context(context: &mut CommandContext) -> Ended {
     let swarm = match context.selected.as_ref().and_then(|selected| selected.name.as_ref()) {
-        Some(name) => format!("the swarm of context {}", clean(name)),
+        Some(name) => format!("the swarm of context {name}"),
         None => "the swarm".to_owned(),
     };
     let is_admin = context.client.restricted_user(context.timeout)?.is_none();
-    if !context.out.json {
-        tell(&if is_admin {
-            format!("skep: checking every node of {swarm}, and not this machine")
-        } else {
-            format!("skep: showing the findings of {swarm}; no machine is checked, because that needs an admin")
-        });
-    }
+    context.ui.note(if is_admin {
+        format!("skep: checking every node of {swarm}, and not this machine")
+    } else {
+        format!("skep: showing the findings of {swarm}; no machine is checked, because that needs an admin")
+    });
     if is_admin {
         return run(context);
     }
 
     let mut findings = findings_of_swarm(context)?;
     findings.extend(call_from_outside(context));
-    if context.out.json {
-        context.out.document(&rows(&findings))?;
-    } else {
-        for finding in &findings {
-            context.out.line(&line(finding))?;
-        }
-    }
+    context.ui.report(&rows(&findings), Text::of(findings.iter().map(line)))?;
     Ok(exit(&findings))
 }
 
@@ -126,19 +117,15 @@ pub fn run(context: &mut CommandContext) -> Ended {
     let mut swarm = take_swarm(&mut reports);
     swarm.extend(call_from_outside(context));
     reports.order_by(|one, other| one.node.cmp(&other.node));
-    if context.out.json {
-        let of_nodes = reports.iter().map(|report| (Some(&report.node), &report.findings));
-        let mut all = Vec::new();
-        for (node, findings) in [(None, &swarm)].into_iter().chain(of_nodes) {
-            all.extend(rows(findings).as_array().into_iter().flatten().cloned().map(|mut row| {
-                row["node"] = json!(node);
-                row
-            }));
-        }
-        context.out.document(&json!(all))?;
-    } else {
-        context.out.text(&text(&swarm, &reports))?;
+    let of_nodes = reports.iter().map(|report| (Some(&report.node), &report.findings));
+    let mut all = Vec::new();
+    for (node, findings) in [(None, &swarm)].into_iter().chain(of_nodes) {
+        all.extend(rows(findings).as_array().into_iter().flatten().cloned().map(|mut row| {
+            row["node"] = json!(node);
+            row
+        }));
     }
+    context.ui.report(&json!(all), text(&swarm, &reports))?;
     Ok(exit(swarm.iter().chain(reports.iter().flat_map(|report| &report.findings))))
 }
 
@@ -229,14 +216,14 @@ fn take_swarm(reports: &mut [Report]) -> Vec<Finding> {
 }
 
 /// A line for the swarm and for each node that is well. Then the problems, each once below all the nodes that have it.
-fn text(swarm: &[Finding], reports: &[Report]) -> String {
+fn text(swarm: &[Finding], reports: &[Report]) -> Text {
     let of_swarm = (!swarm.is_empty()).then(|| ("the swarm".to_owned(), swarm));
-    let of_nodes = reports.iter().map(|report| (clean(&report.node), report.findings.as_slice()));
-    let mut text = String::new();
+    let of_nodes = reports.iter().map(|report| (report.node.clone(), report.findings.as_slice()));
+    let mut text = Text::new();
     let mut problems = BTreeMap::<String, (usize, Vec<String>)>::new();
     for (name, findings) in of_swarm.into_iter().chain(of_nodes) {
         if findings.iter().all(|finding| finding.severity == Severity::Ok) {
-            text.push_str(&format!("ok    {name:<12} all {} checks pass\n", findings.len()));
+            text.line(format!("ok    {name:<12} all {} checks pass", findings.len()));
         }
         for finding in findings.iter().filter(|finding| finding.severity > Severity::Ok) {
             let position = problems.len();
@@ -246,16 +233,16 @@ fn text(swarm: &[Finding], reports: &[Report]) -> String {
     }
     let mut problems: Vec<_> = problems.into_iter().collect();
     problems.order_by_key(|(_, (position, _))| *position);
-    let mut sections: Vec<(Vec<String>, String)> = Vec::new();
+    let mut sections: Vec<(Vec<String>, Text)> = Vec::new();
     for (line, (_, names)) in problems {
         match sections.iter_mut().find(|(known, _)| *known == names) {
-            Some((_, lines)) => lines.push_str(&format!("\n{line}")),
-            None => sections.push((names, line)),
+            Some((_, lines)) => lines.line(line),
+            None => sections.push((names, line.into())),
         }
     }
     for (names, lines) in sections {
-        let gap = if text.is_empty() { "" } else { "\n" };
-        text.push_str(&format!("{gap}{}:\n{lines}\n", names.join(", ")));
+        text.section(format!("{}:", names.join(", ")));
+        text.append(&lines);
     }
     text
 }

@@ -18,9 +18,7 @@ use skep_base::types::workload::wire::{EncryptionChange, WorkloadWrite};
 use skep_base::types::{Code, Kind, NodeId, Object, Revision};
 use skep_deploy::command::args::boolean;
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{tell, warn};
 use skep_manager::encryption::{
     carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any, spans_machines,
 };
@@ -111,7 +109,7 @@ pub fn change(
     let to = |encryption| EncryptionChange { encryption: Some(encryption), ..EncryptionChange::default() };
     match first.and(wanted) {
         Some(Encryption::On) => {
-            rollout.tell("preparing: the nodes build their tunnels, and lower the MTU of their containers");
+            rollout.context.ui.note("preparing: the nodes build their tunnels, and lower the MTU of their containers");
             let switched = rollout.await_preparation(args.force).and_then(|()| rollout.write(to(Encryption::On), None));
             // If this fails too, the swarm stays prepared, and `skep doctor` says so.
             let undone = switched.inspect_err(|_| drop(rollout.write(to(Encryption::Off), None)));
@@ -275,7 +273,7 @@ impl Rollout<'_> {
         if let Some(draining) = &draining {
             self.deadline = self.deadline.max(self.limit.min(monotonic() + PATIENCE_AFTER_DRAINING));
             if self.draining.as_ref().is_none_or(|before| before.nodes != draining.nodes) {
-                self.tell(&format!("waiting for {}; {}", draining.describe(), drain_limit_text()));
+                self.context.ui.note(format!("waiting for {}; {}", draining.describe(), drain_limit_text()));
             }
         }
         self.draining = draining;
@@ -300,14 +298,8 @@ impl Rollout<'_> {
         Ok(self.context.client.list(kind, &Filter::default(), false, self.context.timeout)?)
     }
 
-    fn tell(&self, text: &str) {
-        if !self.context.out.json {
-            tell(text);
-        }
-    }
-
     fn warn(&self, text: &str) {
-        warn(self.context.out.json, &clean(text));
+        self.context.ui.warn(text);
     }
 }
 

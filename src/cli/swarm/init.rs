@@ -22,11 +22,10 @@ use skep_daemon::setup::options::{self, Flags};
 use skep_daemon::setup::{VERSION, is_newer};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
-use skep_deploy::command::output::{Output, warn};
 use skep_deploy::command::outside;
 use skep_deploy::command::remote::{Context, SavedContexts, Selected};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::backup::standby::notice_of;
 use skep_transport::client::Client;
 
@@ -49,15 +48,14 @@ pub struct InitArgs {
 }
 
 /// `skep cluster init`.
-pub fn init(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
-    set_up(common, args, out).map_err(|failure| failure.while_attempting(|| format!("cannot set up {}", args.host)))
+pub fn init(common: &Common, args: &InitArgs, ui: &Ui) -> Ended {
+    set_up(common, args, ui).map_err(|failure| failure.while_attempting(|| format!("cannot set up {}", args.host)))
 }
 
-fn set_up(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
-    let json = out.json;
+fn set_up(common: &Common, args: &InitArgs, ui: &Ui) -> Ended {
     let request = Request::of(args)?;
     let is_for_https = request.flags.has("https");
-    let mut sources = Sources::new(&args.sources, json)?;
+    let mut sources = Sources::new(&args.sources, ui)?;
     let saved = SavedContexts::of_user()?;
     let mut url = logins::url_of(&args.host, &request.flags)?;
     let name = match &args.name {
@@ -67,7 +65,7 @@ fn set_up(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
     let is_saved = saved.contains(&name).map_err(|failure| failure.with_hint("choose another name with --name"))?;
     let earlier = if is_saved { Some(saved.read(&name)?) } else { None };
 
-    let (host, machine) = Host::log_in(&args.host, json, Logins::Shared, PROBE, Machine::of)?;
+    let (host, machine) = Host::log_in(&args.host, ui, Logins::Shared, PROBE, Machine::of)?;
     let target = Target::of(host, machine)?;
     let stored = stored_flags(&target)?;
     let is_new = stored.is_none();
@@ -97,31 +95,31 @@ fn set_up(common: &Common, args: &InitArgs, out: &mut Output) -> Ended {
     }
     let managers = context.managers.clone();
     let (client, status, standby) =
-        ask_through(&Selected { name: Some(name.clone()), context }, common).map_err(|failure| {
+        ask_through(ui, &Selected { name: Some(name.clone()), context }, common).map_err(|failure| {
             with_remedy(failure, &name, &managers, &url)
                 .while_attempting(|| format!("the manager runs, but the context {name} does not reach it"))
         })?;
     saved.set_current(&name)?;
-    warn_if_overridden(common);
-    if json {
-        out.document(&json!({
-            "context": name, "swarm": swarm, "managers": managers, "node_id": status.node_id, "name": status.name,
-            "version": status.version, "created": is_new, "standby": standby.is_some(),
-        }))?;
-    } else if let Some(standby) = &standby {
-        let node = format!("{} is a manager with skep {}", clean(&status.name), clean(&status.version));
-        out.line(&format!("{node}; commands now go to it, through the context {name}"))?;
-        out.line(notice_of(standby))?;
-        if !standby.is_drill {
-            out.text(STEPS_ON_STANDBY)?;
+    warn_if_overridden(ui, common);
+    let state = if standby.is_some() { "is a manager" } else { "is ready: a manager" };
+    let node = format!("{} {state} with skep {}", status.name, status.version);
+    let mut text = Text::of([format!("{node}; commands now go to it, through the context {name}")]);
+    match &standby {
+        Some(standby) => {
+            text.line(notice_of(standby));
+            if !standby.is_drill {
+                text.append(&Text::block(STEPS_ON_STANDBY));
+            }
         }
-    } else {
-        let node = format!("{} is ready: a manager with skep {}", clean(&status.name), clean(&status.version));
-        out.text(&format!("{node}; commands now go to it, through the context {name}\n{NEXT_STEPS}"))?;
+        None => text.append(&Text::block(NEXT_STEPS)),
     }
-    out.flush()?;
+    let document = json!({
+        "context": name, "swarm": swarm, "managers": managers, "node_id": status.node_id, "name": status.name,
+        "version": status.version, "created": is_new, "standby": standby.is_some(),
+    });
+    ui.report(&document, text)?;
     if is_for_https && let Some(unreached) = outside::call_new_node(&client) {
-        unreached.warn(json);
+        unreached.warn(ui);
     }
     DONE
 }
@@ -202,7 +200,7 @@ fn finish(target: &Target<'_>, found: &Found, stored: &Flags, request: &Request)
         target.run_as_root(&logins::join_group(group))?;
     }
     if is_newer(VERSION, version) {
-        warn(target.host.json, &format!("this program is the newer {VERSION}; `skep cluster upgrade` installs that"));
+        target.host.ui.warn(&format!("this program is the newer {VERSION}; `skep cluster upgrade` installs that"));
     }
     Ok(())
 }
@@ -244,8 +242,12 @@ fn check_name(name: &str, earlier: Option<&Context>, swarm: Option<ClusterId>) -
 }
 
 /// Connects as every later command will. Also returns the status, and the standby of a swarm that was restored.
-fn ask_through(selected: &Selected, common: &Common) -> Result<(Client, Box<StatusReport>, Option<Standby>), Failure> {
-    let mut client = selected.connect(common, common.json)?;
+fn ask_through(
+    ui: &Ui,
+    selected: &Selected,
+    common: &Common,
+) -> Result<(Client, Box<StatusReport>, Option<Standby>), Failure> {
+    let mut client = selected.connect(common, ui)?;
     let Answer::Status(status) = client.query(QueryKind::Status, false, common.timeout)? else {
         return Err(unexpected());
     };

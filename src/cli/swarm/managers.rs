@@ -8,7 +8,7 @@ use skep_base::types::api::Filter;
 use skep_base::types::object::{Kind, MembershipState};
 use skep_base::types::{Object, Role};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::output::tell;
+use skep_deploy::command::ui::Ui;
 use skep_manager::control::even_managers;
 
 /// Counts the nodes that are managers or about to become one, before a change. Needs no leader.
@@ -22,23 +22,26 @@ pub fn after_change(context: &mut CommandContext) -> Option<usize> {
 }
 
 /// Prints a hint if a change has made the number of managers even.
-pub fn tell_if_even(before: Option<usize>, after: Option<usize>) {
+pub fn tell_if_even(ui: &Ui, before: Option<usize>, after: Option<usize>) {
     if before != after
         && let Some(why) = after.and_then(even_managers)
     {
-        tell(&format!("hint: {why}"));
+        ui.hint(&why);
     }
 }
 
 /// Prints a hint if a manager's token would make the second manager.
 pub fn tell_before_join(context: &mut CommandContext) {
     if before_change(context) == Some(1) {
-        tell("hint: two managers are less available than one, because losing either stops the swarm; join two more");
+        context
+            .ui
+            .hint("two managers are less available than one, because losing either stops the swarm; join two more");
     }
 }
 
 fn count(context: &mut CommandContext, is_stale: bool) -> Option<usize> {
-    if context.out.json {
+    // Only a hint needs the count.
+    if !context.ui.shows_progress(false) {
         return None;
     }
     let is_manager = |object| match object {

@@ -20,7 +20,7 @@ use skep_deploy::command::context::{CommandContext, read_data_with_hint};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::{Format, FormatArg};
-use skep_deploy::command::output::{Output, Written, is_read};
+use skep_deploy::command::ui::{Text, Ui, Written};
 use skep_transport::client::{Client, Watch};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -161,15 +161,11 @@ fn get(context: &mut CommandContext, map: &str, key: &str) -> Ended {
         let failure = Failure::refused(Code::NotFound, format!("the map {map:?} has no key {key:?}"));
         return Err(failure.with_hint("`skep map ls MAP` lists its keys"));
     };
-    let out = &mut context.out;
-    if out.json {
-        out.document(&document(StoredEntry { map, key, value: &found.value.0, version: found.version }))?;
-    } else if stdout().is_terminal() {
-        for line in String::from_utf8_lossy(&found.value.0).lines() {
-            out.line(&clean(line))?;
-        }
+    context.ui.print_json(&document(StoredEntry { map, key, value: &found.value.0, version: found.version }))?;
+    if stdout().is_terminal() {
+        context.ui.print(Text::of(String::from_utf8_lossy(&found.value.0).lines()))?;
     } else {
-        out.bytes(&found.value.0)?;
+        context.ui.print_raw(&found.value.0)?;
     }
     DONE
 }
@@ -191,11 +187,7 @@ fn write(
         ..MapWrite::default()
     };
     let version = commit(context, write)?;
-    if context.out.json {
-        context.out.document(&json!({ "version": version }))?;
-    } else if is_put {
-        context.out.line(&version.to_string())?;
-    }
+    context.ui.report(&json!({ "version": version }), Text::of(is_put.then(|| version.to_string())))?;
     DONE
 }
 
@@ -208,9 +200,7 @@ fn remove_all(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
         let edits = part.iter().map(|key| (key.clone(), None)).collect();
         commit(context, MapWrite { map: keys.map.to_owned(), edits, ..MapWrite::default() })?;
     }
-    if context.out.json {
-        context.out.document(&json!({ "removed": entries.len() }))?;
-    }
+    context.ui.print_json(&json!({ "removed": entries.len() }))?;
     DONE
 }
 
@@ -249,20 +239,21 @@ fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
         sizes.iter().map(|(map, size)| json!({ "map": map, "keys": size.keys, "bytes": size.bytes })).collect();
     let columns = [("MAP", "map"), ("KEYS", "keys"), ("BYTES", "bytes")];
     if let Some(format) = format.unless_plain_table() {
-        return format.print_own(&mut context.out, &columns, &rows);
+        return format.print_own(&context.ui, &columns, &rows);
     }
-    context.out.rows(&columns, &rows)?;
+    context.ui.rows(&columns, &rows)?;
     DONE
 }
 
 fn list_keys(context: &mut CommandContext, keys: Keys<'_>, format: &FormatArg) -> Ended {
     let columns = [("KEY", "key"), ("VERSION", "version"), ("VALUE", "value")];
     let format = format.unless_plain_table();
-    if format.is_none() && !context.out.json {
+    // A table needs only the start of each value.
+    if context.ui.pick(false, format.is_none()) {
         let listed = listing(context, &keys.request(LONGEST_SHOWN_VALUE * char::MAX_LEN_UTF8))?.keys;
         let row =
             |(key, it): (&String, &ListedValue)| json!({ "key": key, "version": it.version, "value": shortened(it) });
-        context.out.rows(&columns, &listed.iter().map(row).collect::<Vec<_>>())?;
+        context.ui.rows(&columns, &listed.iter().map(row).collect::<Vec<_>>())?;
         return DONE;
     }
 
@@ -273,27 +264,28 @@ fn list_keys(context: &mut CommandContext, keys: Keys<'_>, format: &FormatArg) -
     }
     let rows = || entries.iter().copied().map(document).collect::<Vec<_>>();
     match format {
-        Some(Format::Lines(template)) if !context.out.json && !stdout().is_terminal() => {
-            print_exactly(&mut context.out, template, &entries)
+        Some(Format::Lines(template)) if !stdout().is_terminal() => {
+            Format::refuse_with_json(&context.ui)?;
+            print_exactly(&context.ui, template, &entries)
         }
-        Some(format) => format.print_own(&mut context.out, &columns, &rows()),
+        Some(format) => format.print_own(&context.ui, &columns, &rows()),
         None => {
-            context.out.rows(&columns, &rows())?;
+            context.ui.rows(&columns, &rows())?;
             DONE
         }
     }
 }
 
 /// Fills in a template for each entry, with the value's own bytes.
-fn print_exactly(out: &mut Output, template: &RowTemplate, entries: &[StoredEntry<'_>]) -> Ended {
+fn print_exactly(ui: &Ui, template: &RowTemplate, entries: &[StoredEntry<'_>]) -> Ended {
     for entry in entries {
         let fields = json!({ "Key": entry.key, "Version": entry.version, "ValueBase64": base64::encode(entry.value) });
         let row = template.row_with_bytes(&fields, "Value", entry.value).map_err(|error| {
             Failure::usage(format!("--format: {}", error.message))
                 .with_hint("the fields are .Key, .Value, .ValueBase64, .Version")
         })?;
-        out.bytes(&row)?;
-        out.bytes(b"\n")?;
+        ui.bytes(&row)?;
+        ui.bytes(b"\n")?;
     }
     DONE
 }
@@ -303,10 +295,10 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     let deadline = context.is_limited.then(|| monotonic() + context.timeout);
     let mut shown = BTreeMap::new();
     let mut watch = begin_watch(context, Some(keys.map))?;
-    show_differences(&mut context.out, &mut watch, keys, &mut shown)?;
-    show_mark(&mut context.out, &watch, "listed")?;
+    show_differences(&context.ui, &mut watch, keys, &mut shown)?;
+    show_mark(&context.ui, &watch, "listed")?;
     let mut contact = Contact { confirmed_at: monotonic(), is_cut_off: false };
-    while let (Written::Yes, true) = (context.out.flush()?, is_read(&stdout())) {
+    while let (Written::Yes, true) = (context.ui.flush()?, context.ui.is_read()) {
         if deadline.is_some_and(|deadline| deadline <= monotonic()) {
             return Err(Failure::refused(Code::DeadlineExceeded, "the watch has reached its time limit")
                 .with_hint("without --timeout, it goes on until its reader ends"));
@@ -315,7 +307,7 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
             // The manager has caught up by a snapshot, and so has not seen each change.
             Err(error) if error.status().code == Code::OutOfRange => {
                 watch = context.client.watch_map(Some(keys.map), context.timeout)?;
-                show_differences(&mut context.out, &mut watch, keys, &mut shown)?;
+                show_differences(&context.ui, &mut watch, keys, &mut shown)?;
                 continue;
             }
             item => item?,
@@ -323,7 +315,7 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
         if let Some(WatchItem::Change { revision, events }) = item {
             for event in &events {
                 let Some(entry) = keys.entry_of(&event.object) else { continue };
-                show_change(&mut context.out, event.action, StoredEntry { version: revision, ..entry })?;
+                show_change(&context.ui, event.action, StoredEntry { version: revision, ..entry })?;
                 match event.action {
                     Action::Remove => shown.remove(entry.key),
                     _ => shown.insert(entry.key.to_owned(), revision),
@@ -332,7 +324,7 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
             // The manager is catching up or up to date, and a probe must not hold back its changes.
             contact.confirmed_at = monotonic();
         } else if let Some(mark) = contact.probe(&mut context.client) {
-            show_mark(&mut context.out, &watch, mark)?;
+            show_mark(&context.ui, &watch, mark)?;
         }
     }
     DONE
@@ -340,7 +332,7 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
 
 /// Prints how the entries with which `watch` begins differ from the versions that have been `shown`.
 fn show_differences(
-    out: &mut Output,
+    ui: &Ui,
     watch: &mut Watch,
     keys: Keys<'_>,
     shown: &mut BTreeMap<String, Revision>,
@@ -349,13 +341,13 @@ fn show_differences(
     let mut former = std::mem::take(shown);
     for entry in keys.in_order(&objects) {
         if former.remove(entry.key) != Some(entry.version) {
-            show_change(out, Action::Create, entry)?;
+            show_change(ui, Action::Create, entry)?;
         }
         shown.insert(entry.key.to_owned(), entry.version);
     }
     let version = Watch::position(watch).map_or(Revision(0), |(_, revision)| revision);
     for key in former.keys() {
-        show_change(out, Action::Remove, StoredEntry { map: keys.map, key, value: &[], version })?;
+        show_change(ui, Action::Remove, StoredEntry { map: keys.map, key, value: &[], version })?;
     }
     Ok(())
 }
@@ -385,35 +377,29 @@ impl Contact {
 }
 
 /// Prints a line about the watch itself, with the version up to which it has reported.
-fn show_mark(out: &mut Output, watch: &Watch, mark: &str) -> Result<Written, Failure> {
+fn show_mark(ui: &Ui, watch: &Watch, mark: &str) -> Result<Written, Failure> {
     let version = watch.position().map_or(Revision(0), |(_, revision)| revision);
-    match out.json {
-        true => out.record(&json!({ "action": mark, "version": version })),
-        false => out.line(&format!("{version} {mark}")),
-    }
+    ui.stream(|| json!({ "action": mark, "version": version }), || format!("{version} {mark}"))
 }
 
-fn show_change(out: &mut Output, action: Action, entry: StoredEntry<'_>) -> Result<Written, Failure> {
-    match (out.json, action) {
-        (true, Action::Remove) => {
-            out.record(&json!({ "action": "remove", "key": entry.key, "version": entry.version }))
-        }
-        (true, _) => {
-            let mut record = document(entry);
-            record["action"] = json!("set");
-            out.record(&record)
-        }
-        (false, Action::Remove) => out.line(&format!("{} remove {}", entry.version, clean(entry.key))),
-        (false, _) if stdout().is_terminal() => {
-            let value = clean(&String::from_utf8_lossy(entry.value));
-            out.line(&format!("{} set {} {value}", entry.version, clean(entry.key)))
-        }
-        (false, _) => {
-            out.text(&format!("{} set {} ", entry.version, clean(entry.key)))?;
-            out.bytes(entry.value.strip_suffix(b"\n").unwrap_or(entry.value))?;
-            out.bytes(b"\n")
-        }
+fn show_change(ui: &Ui, action: Action, entry: StoredEntry<'_>) -> Result<Written, Failure> {
+    let StoredEntry { key, value, version, .. } = entry;
+    if action == Action::Remove {
+        let record = || json!({ "action": "remove", "key": key, "version": version });
+        return ui.stream(record, || format!("{version} remove {key}"));
     }
+    let record = || {
+        let mut record = document(entry);
+        record["action"] = json!("set");
+        record
+    };
+    if stdout().is_terminal() {
+        return ui.stream(record, || format!("{version} set {key} {}", String::from_utf8_lossy(value)));
+    }
+    ui.stream_raw(record, || {
+        let head = format!("{version} set {} ", clean(key));
+        ui.bytes(&[head.as_bytes(), value.strip_suffix(b"\n").unwrap_or(value), b"\n"].concat())
+    })
 }
 
 fn begin_watch(context: &mut CommandContext, map: Option<&str>) -> Result<Watch, Failure> {

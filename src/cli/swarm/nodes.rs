@@ -17,14 +17,14 @@ use skep_base::types::{Code, MemberRole, Object, ObjectId, Role};
 use skep_daemon::docker_model;
 use skep_deploy::command::args::{LsArgs, ObjectArg, ObjectsArg, RoleArg, VersionArg, WriteArgs};
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::{FormatArg, pretty, rows};
 use skep_deploy::command::nodes::{member_reports, resolve_all, resolve_self, role_of};
-use skep_deploy::command::output::{warn, word};
+use skep_deploy::command::objects::word;
 use skep_deploy::command::parse::{self, FilterTerm};
 use skep_deploy::command::pinned;
 use skep_deploy::command::steps::{ids, inspect, list, pairs, write_and_show};
+use skep_deploy::command::ui::Text;
 use skep_deploy::command::{labels, live_data, objects, several};
 use skep_deploy::syntax::values::{self, choice};
 use skep_manager::control::even_managers;
@@ -164,9 +164,9 @@ pub fn members(context: &mut CommandContext, format: &FormatArg) -> Ended {
         ("RTT MS", "rtt_ms"),
     ];
     if let Some(format) = format.get(false) {
-        return format.print_own(&mut context.out, &columns, &rows);
+        return format.print_own(&context.ui, &columns, &rows);
     }
-    context.out.rows(&columns, &rows)?;
+    context.ui.rows(&columns, &rows)?;
     show_tolerance(context, &members)?;
     DONE
 }
@@ -199,9 +199,9 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
                 let (mut nodes, tls) = as_docker_shows(context, objects)?;
                 nodes.order_by_key(|node| word(&node["Description"]["Hostname"]));
                 let rows = nodes.iter().map(|node| rows::node(node, &tls, node["ID"] == own_id));
-                return format.print(&mut context.out, &rows::NODE, rows);
+                return format.print(&context.ui, &rows::NODE, rows);
             }
-            if *quiet && !context.out.json {
+            if context.ui.is_brief(*quiet) {
                 return ids(context, objects.iter().map(Object::id));
             }
             let members = member_reports(context)?;
@@ -213,7 +213,7 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
                     row
                 })
                 .collect();
-            context.out.rows(objects::columns(Kind::Node), &rows)?;
+            context.ui.rows(objects::columns(Kind::Node), &rows)?;
             if objects.iter().any(|it| matches!(it, Object::Node(node) if node.status.addr.is_empty())) {
                 context.warn_of_standby();
             }
@@ -252,10 +252,10 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
                 if_version: version.if_version,
             };
             let before = role.and_then(|_| managers::before_change(context));
-            write_and_show(context, write, request, || format!("cannot update node {}", clean(&object.object)))?;
-            context.out.flush()?;
+            write_and_show(context, write, request, || format!("cannot update node {}", object.object))?;
             if role.is_some() {
-                managers::tell_if_even(before, managers::after_change(context));
+                let after = managers::after_change(context);
+                managers::tell_if_even(&context.ui, before, after);
             }
             if drains {
                 let is_there = |it: &VolumeSummary| {
@@ -283,23 +283,21 @@ fn warn_of_removal(context: &mut CommandContext, name: String) {
         let text = format!("its tasks cannot run once that node is removed; {}", live_data::WAY_BACK);
         pinned::report(context, |volume| volume.is_live_on(node.id), &text);
         if node.description.facts().is_founder {
-            let name = clean(&node.description.hostname);
+            let name = &node.description.hostname;
             let text = format!(
                 "{name} has the founders' secret, with which an empty box joins again; to keep it out, give the others a \
                  new secret with `skep install --founder-secret-file FILE`"
             );
-            warn(context.out.json, &text);
+            context.ui.warn(&text);
         }
     }
 }
 
 fn show_pretty(context: &mut CommandContext, names: &[String]) -> Ended {
-    if context.out.json {
-        return Err(Failure::usage("--pretty cannot be used with --json"));
-    }
+    context.ui.require_text("--pretty")?;
     let nodes = names.iter().map(|name| find(context, Kind::Node, name)).collect::<Result<_, _>>()?;
     let (nodes, _) = as_docker_shows(context, nodes)?;
-    context.out.text(&nodes.iter().map(pretty::node).collect::<Vec<_>>().join("\n"))?;
+    context.ui.print(Text::sections(nodes.iter().map(pretty::node)))?;
     DONE
 }
 
@@ -320,7 +318,7 @@ fn find(context: &mut CommandContext, kind: Kind, name: &str) -> Result<Object, 
     match context.query(QueryKind::Inspect(kind, name.to_owned())) {
         Ok(Answer::Object(object)) => Ok(*object),
         Ok(_) => Err(unexpected()),
-        Err(failure) => Err(failure.while_attempting(|| format!("cannot show {kind} {}", clean(name)))),
+        Err(failure) => Err(failure.while_attempting(|| format!("cannot show {kind} {name}"))),
     }
 }
 
@@ -381,9 +379,7 @@ fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request
         // about again, nobody knows it.
         let id = if written.id == ObjectId(0) { node.clone() } else { written.id.to_string() };
         rows.push(json!({ "id": id, "version": written.revision }));
-        if !context.out.json {
-            context.out.line(&id)?;
-        }
+        context.ui.print(&id)?;
         // The manager that answers may be a worker after the wait.
         if args.nodes.last() == Some(node) {
             after = managers::after_change(context);
@@ -392,20 +388,16 @@ fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request
     };
     let done = args.nodes.iter().enumerate().try_for_each(|(place, node)| {
         each(node).map_err(|failure| {
-            several::at_name(failure, &args.nodes, place)
-                .while_attempting(|| format!("cannot {verb} node {}", clean(node)))
+            several::at_name(failure, &args.nodes, place).while_attempting(|| format!("cannot {verb} node {node}"))
         })
     });
-    if context.out.json && !rows.is_empty() {
+    if !rows.is_empty() {
         // What was done is said, also when the next of them failed.
         let said = if args.nodes.len() == 1 { rows.remove(0) } else { Value::Array(rows) };
-        context.out.document(&said)?;
-    }
-    if done.is_err() {
-        context.out.flush()?;
+        context.ui.print_json(&said)?;
     }
     done?;
-    managers::tell_if_even(before, after);
+    managers::tell_if_even(&context.ui, before, after);
     DONE
 }
 
@@ -464,7 +456,8 @@ const WAIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Below a table for people: how many managers may fail.
 fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Result<(), Failure> {
-    if context.out.json || !members.iter().any(|member| member.role == MemberRole::Voter) {
+    // Only people get this line, and it costs a query.
+    if !context.ui.shows_progress(false) || !members.iter().any(|member| member.role == MemberRole::Voter) {
         return Ok(());
     }
     // The table is worth showing even if the findings cannot be read.
@@ -477,6 +470,5 @@ fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Res
     if let Some(why) = even_managers(voters.all as usize) {
         line += &format!("; {why}");
     }
-    context.out.line(&format!("\n{line}"))?;
-    Ok(())
+    context.ui.print(Text::of(["", &line]))
 }

@@ -1,6 +1,5 @@
 //! `skep raft` and `skep leave`: the group of managers as Raft sees it, and orders to it.
 
-use std::fmt::Write as _;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -15,9 +14,10 @@ use skep_base::types::duration::short_duration;
 use skep_base::types::{Code, MemberRole};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{DONE, Ended, Failure};
+use skep_deploy::command::live_data;
 use skep_deploy::command::nodes::{resolve_self, stop_tasks_for_good};
-use skep_deploy::command::output::{table, tell, warn, word};
-use skep_deploy::command::{live_data, question};
+use skep_deploy::command::objects::word;
+use skep_deploy::command::ui::Text;
 use skep_transport::client::connect_unix;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -61,12 +61,9 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
                 let answer = context.client.call(Call::Diagnose, &(), context.timeout)?;
                 let Answer::Diagnosis(diagnosis) = answer else { return Err(unexpected()) };
                 document["events"] = json!(diagnosis.events);
-                text.push_str(&format!("\n{}", events_text(&diagnosis.events)));
+                text.section(events_text(&diagnosis.events));
             }
-            match context.out.json {
-                true => context.out.document(&document)?,
-                false => context.out.text(&text)?,
-            };
+            context.ui.report(&document, &text)?;
             DONE
         }
         RaftCommand::RotateKey => {
@@ -74,10 +71,7 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
                 Failure::of_order(error, "the rotation may have started; it is safe to run the command again")
                     .while_attempting(|| "cannot replace the data key".to_owned())
             })?;
-            match context.out.json {
-                true => context.out.document(&json!({ "begun": true }))?,
-                false => context.out.line("started: new data is encrypted with a new key")?,
-            };
+            context.ui.report(&json!({ "begun": true }), "started: new data is encrypted with a new key")?;
             DONE
         }
         RaftCommand::Transfer { to } => {
@@ -87,10 +81,7 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
                     .while_attempting(|| "cannot transfer leadership".to_owned())
             })?;
             let Answer::Leader(leader) = answer else { return Err(unexpected()) };
-            match context.out.json {
-                true => context.out.document(&json!({ "leader": leader }))?,
-                false => context.out.line(&leader.to_string())?,
-            };
+            context.ui.report(&json!({ "leader": leader }), leader.to_string())?;
             DONE
         }
         RaftCommand::Snapshot => {
@@ -99,21 +90,17 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
                     .while_attempting(|| "cannot write a snapshot".to_owned())
             })?;
             let Answer::SnapshotWritten { position, bytes } = answer else { return Err(unexpected()) };
-            match context.out.json {
-                true => {
-                    context.out.document(&json!({ "index": position.index, "term": position.term, "bytes": bytes }))?
-                }
-                false => context
-                    .out
-                    .line(&format!("snapshot at index {}, term {}: {bytes} bytes", position.index, position.term))?,
-            };
+            context.ui.report(
+                &json!({ "index": position.index, "term": position.term, "bytes": bytes }),
+                format!("snapshot at index {}, term {}: {bytes} bytes", position.index, position.term),
+            )?;
             DONE
         }
     }
 }
 
-fn raft_text(report: &RaftReport) -> String {
-    let mut text = String::new();
+fn raft_text(report: &RaftReport) -> Text {
+    let mut text = Text::new();
     let leader =
         report.leader.map_or_else(|| format!("none for {}", short_duration(report.leaderless_ms)), |id| id.to_string());
     for (key, value) in [
@@ -127,7 +114,7 @@ fn raft_text(report: &RaftReport) -> String {
         ("snapshot", format!("at {}, {} bytes of log since", report.snapshot, report.log_bytes)),
         ("elections", report.elections.to_string()),
     ] {
-        text.push_str(&format!("{key:<9} {value}\n"));
+        text.field(key, value);
     }
     let rows: Vec<Value> = report
         .members
@@ -154,8 +141,7 @@ fn raft_text(report: &RaftReport) -> String {
         ("PROGRESS", "state"),
         ("HEARD MS", "heard_ms"),
     ];
-    text.push('\n');
-    text.push_str(&table(&columns, &rows));
+    text.section(Text::table(&columns, &rows));
     text
 }
 
@@ -164,7 +150,7 @@ fn raft_text(report: &RaftReport) -> String {
 fn wait_until_ended(context: &CommandContext) -> Result<(), Failure> {
     let deadline = monotonic() + context.timeout;
     let mut probe_at = monotonic() + PROBE_INTERVAL;
-    let mut is_wait_explained = context.out.json;
+    let mut is_wait_explained = false;
     while context.socket.exists() {
         if context.is_limited && monotonic() >= deadline {
             let why = "the node has left the swarm, but some of its tasks are still in their grace period";
@@ -181,7 +167,7 @@ fn wait_until_ended(context: &CommandContext) -> Result<(), Failure> {
                 return Err(Failure::refused(Code::Unavailable, why).with_hint(hint));
             }
             if !is_wait_explained {
-                tell("waiting for the node's tasks to stop");
+                context.ui.note("waiting for the node's tasks to stop");
                 is_wait_explained = true;
             }
         }
@@ -210,23 +196,21 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
         Ok(_) => return Err(unexpected()),
         Err(error) => {
             if has_stopped_tasks {
-                warn(context.out.json, "its tasks have stopped; it takes new ones after a restart of its daemon");
+                context.ui.warn("its tasks have stopped; it takes new ones after a restart of its daemon");
             }
             let hint = "it may have left: see `skep node ls` on a manager";
             return Err(Failure::of_order(error, hint).while_attempting(attempted));
         }
     }
-    match context.out.json {
-        true => context.out.document(&json!({ "node_id": node }))?,
-        false if is_duplicate => {
-            context.out.line(&format!("this machine left the swarm; node {node} stays, on the other"))?
-        }
-        false => context.out.line(&format!("node {node} left the swarm"))?,
+    let text = match is_duplicate {
+        true => format!("this machine left the swarm; node {node} stays, on the other"),
+        false => format!("node {node} left the swarm"),
     };
-    if args.force && !is_duplicate && !context.out.json {
-        tell(match is_manager {
-            true => "hint: if `skep members` on another manager still lists it, it still counts towards the majority",
-            false => "hint: if `skep node ls` on a manager still lists it, remove it with `skep node rm --force NODE`",
+    context.ui.report(&json!({ "node_id": node }), text)?;
+    if args.force && !is_duplicate {
+        context.ui.hint(match is_manager {
+            true => "if `skep members` on another manager still lists it, it still counts towards the majority",
+            false => "if `skep node ls` on a manager still lists it, remove it with `skep node rm --force NODE`",
         });
     }
     DONE
@@ -236,10 +220,9 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
 fn confirm_leaving_data(context: &mut CommandContext, args: &LeaveArgs, status: &StatusReport) -> Result<(), Failure> {
     let is_manager = status.role != RaftState::Worker;
     let is_connected = if is_manager { status.leader.is_some() } else { status.manager.is_some() };
-    let is_json = context.out.json;
     let found = if is_connected { live_data::find(context, is_manager) } else { None };
     let Some(volumes) = found else {
-        warn(is_json, "services may have pinned volumes on this node; `skep volume ls` on a manager lists them");
+        context.ui.warn("services may have pinned volumes on this node; `skep volume ls` on a manager lists them");
         return Ok(());
     };
     if volumes.is_empty() {
@@ -247,18 +230,23 @@ fn confirm_leaving_data(context: &mut CommandContext, args: &LeaveArgs, status: 
     }
     let names = live_data::describe(&volumes);
     let advice = live_data::advice(&volumes);
-    let text = format!("This node has {names}. Those services cannot run without it.\nTo keep them running, {advice}.");
-    question::ask(&text, args.yes || args.force, is_json, std::io::stdin().lock())
+    let text = Text::of([
+        format!("This node has {names}. Those services cannot run without it."),
+        format!("To keep them running, {advice}."),
+    ]);
+    context
+        .ui
+        .confirm(&text, args.yes || args.force)
         .map_err(|failure| failure.with_hint(format!("{advice}, or add --yes to leave the data behind")))?;
-    warn(is_json, &format!("the swarm loses {names} with node {}; {}", status.name, live_data::WAY_BACK));
+    context.ui.warn(&format!("the swarm loses {names} with node {}; {}", status.name, live_data::WAY_BACK));
     Ok(())
 }
 
 /// What happened to Raft lately, for people.
-pub fn events_text(events: &[RaftEvent]) -> String {
-    let mut text = String::from("seconds ago  kind  what\n");
+pub fn events_text(events: &[RaftEvent]) -> Text {
+    let mut text = Text::from("seconds ago  kind  what");
     for event in events {
-        let _ = writeln!(text, "{:>12.3}  {:<18}  {}", event.age_ms as f64 / 1000.0, event.kind, event.text);
+        text.line(format!("{:>12.3}  {:<18}  {}", event.age_ms as f64 / 1000.0, event.kind, event.text));
     }
     text
 }

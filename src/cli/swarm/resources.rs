@@ -14,10 +14,9 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::args::{Common, LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
 use skep_deploy::command::context::{CommandContext, read_data};
 use skep_deploy::command::error::CommandError;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::{Output, warn};
 use skep_deploy::command::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
+use skep_deploy::command::ui::Ui;
 use skep_deploy::command::{labels, parse, several};
 use skep_deploy::stack::NAMESPACE_LABEL;
 use skep_deploy::stack::versions::FOLLOWED_LABEL;
@@ -148,9 +147,7 @@ impl DataCommand {
     fn input(&self, kind: Kind) -> Result<Vec<u8>, Failure> {
         let (file, attempted) = match self {
             Self::Create { name, file, .. } => (file, cannot_create(kind.name(), name)),
-            Self::Update { object, file: Some(file), .. } => {
-                (file, format!("cannot update {kind} {}", clean(&object.object)))
-            }
+            Self::Update { object, file: Some(file), .. } => (file, format!("cannot update {kind} {}", object.object)),
             _ => return Ok(Vec::new()),
         };
         let limit = if kind == Kind::Secret { MAX_SECRET_BYTES } else { MAX_CONFIG_BYTES };
@@ -171,20 +168,20 @@ impl ResourceCommand {
 }
 
 fn cannot_create(kind: &str, name: &str) -> String {
-    format!("cannot create {kind} {}", clean(name))
+    format!("cannot create {kind} {name}")
 }
 
 fn cannot_update_resource(object: &str) -> String {
-    format!("cannot update resource {}", clean(object))
+    format!("cannot update resource {object}")
 }
 
 /// `skep config` and `skep secret`.
-pub fn data(common: &Common, kind: Kind, command: &DataCommand, out: Output) -> Result<Exit, CommandError> {
+pub fn data(common: &Common, kind: Kind, command: &DataCommand, ui: &Ui) -> Result<Exit, CommandError> {
     // The input comes first, so that a person who types keeps no connection waiting.
     let data = command.input(kind)?;
-    let context = &mut CommandContext::open(common, out)?;
+    let context = &mut CommandContext::open(common, ui)?;
     if kind == Kind::Secret && !data.is_empty() && data.trim_ascii().is_empty() {
-        warn(context.out.json, "the secret's data is only white space; was a variable not set?");
+        context.ui.warn("the secret's data is only white space; was a variable not set?");
     }
     if let DataCommand::Update { object, file: Some(_), detach, wait, .. } = command {
         wait.check(Some(*detach))?;
@@ -197,7 +194,6 @@ pub fn data(common: &Common, kind: Kind, command: &DataCommand, out: Output) -> 
         }
         _ => failure,
     })?;
-    context.out.flush()?;
     Ok(exit)
 }
 
@@ -236,7 +232,7 @@ fn one_object(context: &mut CommandContext, kind: Kind, command: &DataCommand, d
                 remove: labels::keys_to_remove(context, kind, &object.object, label_rm, write),
                 if_version: version.if_version,
             };
-            write_and_show(context, write, request, || format!("cannot update {kind} {}", clean(&object.object)))
+            write_and_show(context, write, request, || format!("cannot update {kind} {}", object.object))
         }
         DataCommand::Ls(args) => ls(context, kind, args),
         DataCommand::Inspect(names) => inspect(context, kind, &names.objects),
@@ -279,7 +275,7 @@ pub fn extension(context: &mut CommandContext, command: &ExtensionCommand) -> En
                 description: description.clone(),
                 labels: BTreeMap::new(),
             };
-            write_and_show(context, write, request, || format!("cannot create extension {}", clean(name)))
+            write_and_show(context, write, request, || format!("cannot create extension {name}"))
         }
         ExtensionCommand::Ls(args) => ls(context, Kind::Extension, args),
         ExtensionCommand::Inspect(names) => inspect(context, Kind::Extension, &names.objects),

@@ -9,7 +9,7 @@ use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended};
 use skep_deploy::command::nodes::stop_tasks;
-use skep_deploy::command::output::Output;
+use skep_deploy::command::ui::Ui;
 
 #[derive(Clone, Debug, Args)]
 pub struct ShutdownArgs {
@@ -19,17 +19,17 @@ pub struct ShutdownArgs {
 }
 
 /// `skep shutdown`.
-pub fn run(common: &Common, args: &ShutdownArgs, out: Output) -> Ended {
+pub fn run(common: &Common, args: &ShutdownArgs, ui: &Ui) -> Ended {
     if args.if_system_stops && !is_system_stopping() {
         return DONE;
     }
-    let mut context = CommandContext::open(common, out)?;
+    let mut context = CommandContext::open(common, ui)?;
     stop_tasks(&mut context).map_err(|it| it.while_attempting(|| "cannot stop this node's tasks".to_owned()))?;
-    match context.out.json {
-        true => context.out.document(&json!({ "node_id": context.client.hello().node_id }))?,
-        false => context.out.line("the tasks have stopped; this node takes new ones after a restart of its daemon")?,
-    };
-    context.out.flush().and(DONE)
+    context.ui.report(
+        &json!({ "node_id": context.client.hello().node_id }),
+        "the tasks have stopped; this node takes new ones after a restart of its daemon",
+    )?;
+    DONE
 }
 
 /// Whether systemd is shutting the machine down.

@@ -12,9 +12,9 @@ use skep_base::types::api::{
 use skep_base::types::duration::short_duration;
 use skep_base::types::finding::{Cause, FindingKey, Judgement, SiteState};
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit};
-use skep_deploy::command::output::{micros, table, warn, word};
+use skep_deploy::command::objects::{micros, word};
+use skep_deploy::command::ui::Text;
 use skep_deploy::stack::name_list;
 use skep_manager::notify::{judgement, open_alerts};
 
@@ -32,7 +32,7 @@ pub fn status(context: &mut CommandContext) -> Ended {
     let found = (report.voters > 0).then(|| judgement(&mut context.client, &report, context.timeout));
     let found = match found {
         Some(Err(error)) if report.is_in(ReportedState::Ready) => {
-            warn(context.out.json, &format!("cannot tell whether the sites are up: {error}"));
+            context.ui.warn(&format!("cannot tell whether the sites are up: {error}"));
             None
         }
         other => other.and_then(Result::ok),
@@ -43,7 +43,7 @@ pub fn status(context: &mut CommandContext) -> Ended {
     {
         voters = Voters::of(&members, found);
     }
-    if context.out.json {
+    let document = |context: &mut CommandContext| {
         let mut document = json!(report);
         document["tolerates_now"] = json!(voters.tolerates_now());
         document["behind"] = json!(voters.behind);
@@ -56,14 +56,20 @@ pub fn status(context: &mut CommandContext) -> Ended {
             document["findings"] = json!(found.findings);
             document["sites"] = json!(found.sites);
         }
-        context.out.document(&document)?;
-    } else {
-        let is_judged = found.is_some() && report.is_in(ReportedState::Ready);
-        context.out.text(&(judgement_text(&found.unwrap_or_default(), wall_ms()) + &status_text(&report, voters)))?;
-        if is_judged && let Some(line) = backups_line(context) {
-            context.out.text(&line)?;
+        document
+    };
+    let text = |context: &mut CommandContext| {
+        let mut text = found.as_ref().map(|found| judgement_text(found, wall_ms())).unwrap_or_default();
+        text.section(status_text(&report, voters));
+        if found.is_some()
+            && report.is_in(ReportedState::Ready)
+            && let Some(line) = backups_line(context)
+        {
+            text.section(line);
         }
-    }
+        text
+    };
+    context.ui.clone().report_from(context, document, text)?;
     Ok(status_exit(&report.state))
 }
 
@@ -77,7 +83,7 @@ fn backups_line(context: &mut CommandContext) -> Option<String> {
     if status.settings.is_some() || names.is_empty() {
         return None;
     }
-    Some(format!("\nbackups   off: the data in {} has no backup; `skep backup enable` turns them on\n", clean(&names)))
+    Some(format!("backups   off: the data in {names} has no backup; `skep backup enable` turns them on"))
 }
 
 /// A manager that has not joined yet, or leads without serving, is of no use to anyone, whoever it takes for the leader.
@@ -85,8 +91,8 @@ pub fn status_exit(state: &str) -> Exit {
     if ReportedState::from_name(state) == Some(ReportedState::Ready) { Exit::Done } else { Exit::Unavailable }
 }
 
-fn status_text(report: &StatusReport, voters: Voters) -> String {
-    let named = |id: String, name: &str| if name.is_empty() { id } else { format!("{id} ({})", clean(name)) };
+fn status_text(report: &StatusReport, voters: Voters) -> Text {
+    let named = |id: String, name: &str| if name.is_empty() { id } else { format!("{id} ({name})") };
     if report.role == RaftState::Worker {
         return worker_text(report, &named(report.node_id.to_string(), &report.name));
     }
@@ -99,7 +105,7 @@ fn status_text(report: &StatusReport, voters: Voters) -> String {
     let mut rows = vec![
         ("node", named(known(report.node_id.0, report.node_id.to_string()), &report.name)),
         ("cluster", known(report.cluster_id.0, report.cluster_id.to_string())),
-        ("state", clean(&report.state)),
+        ("state", report.state.clone()),
     ];
     // One that is locked or has not joined knows nothing of the swarm: zeros would look like a swarm without managers.
     if report.voters > 0 {
@@ -113,16 +119,16 @@ fn status_text(report: &StatusReport, voters: Voters) -> String {
             ("voters", format!("{} ({})", voters.tolerance(), voters.counts())),
         ]);
     }
-    rows.push(("version", clean(&report.version)));
-    let mut text = String::new();
+    rows.push(("version", report.version.clone()));
+    let mut text = Text::new();
     for (key, value) in rows {
-        text.push_str(&format!("{key:<9} {value}\n"));
+        text.field(key, value);
     }
     if let Some(certificate) = &report.certificate {
-        text.push_str(&format!("{:<9} {}\n", "identity", certificate_text(certificate)));
+        text.field("identity", certificate_text(certificate));
     }
     for warning in &report.warnings {
-        text.push_str(&format!("warning   {}\n", clean(warning)));
+        text.field("warning", warning);
     }
     if !report.links.is_empty() {
         let rows: Vec<Value> = report
@@ -147,15 +153,14 @@ fn status_text(report: &StatusReport, voters: Voters) -> String {
             ("CLOCK", "clock"),
             ("SYNC", "sync"),
         ];
-        text.push('\n');
-        text.push_str(&table(&columns, &rows));
+        text.section(Text::table(&columns, &rows));
     }
     text
 }
 
 /// Returns the sites and the findings with an empty line after them, or nothing if there are none.
-fn judgement_text(found: &Judgement, now_ms: u64) -> String {
-    let mut text = String::new();
+fn judgement_text(found: &Judgement, now_ms: u64) -> Text {
+    let mut text = Text::new();
     let mut counts = BTreeMap::<SiteState, usize>::new();
     for site in &found.sites {
         *counts.entry(site.state).or_default() += 1;
@@ -165,17 +170,17 @@ fn judgement_text(found: &Judgement, now_ms: u64) -> String {
         if found.omitted_sites > 0 {
             parts.push(format!("{} more", found.omitted_sites));
         }
-        text.push_str(&format!("sites     {}\n", parts.join(", ")));
+        text.field("sites", parts.join(", "));
     }
     for finding in found.findings.iter().take(NAMED_FINDINGS) {
-        text.push_str(&format!("{:<9} {}\n", finding.impact.name(), clean(&finding.headline(now_ms))));
-        text.push_str(&format!("          hint: {}\n", clean(&finding.hint)));
+        text.field(finding.impact.name(), finding.headline(now_ms));
+        text.field("", format!("hint: {}", finding.hint));
     }
     let unnamed = found.findings.len().saturating_sub(NAMED_FINDINGS) + found.omitted_findings;
     if unnamed > 0 {
-        text.push_str(&format!("          {unnamed} more things are wrong; see `skep alert ls`\n"));
+        text.field("", format!("{unnamed} more things are wrong; see `skep alert ls`"));
     }
-    if text.is_empty() { text } else { format!("{text}\n") }
+    text
 }
 
 /// The numbers of voters.
@@ -229,26 +234,26 @@ impl Voters {
 }
 
 /// A worker has no log to speak of.
-fn worker_text(report: &StatusReport, node: &str) -> String {
+fn worker_text(report: &StatusReport, node: &str) -> Text {
     let manager = match &report.manager {
-        Some((manager, addr)) => format!("{manager} at {}", clean(addr)),
+        Some((manager, addr)) => format!("{manager} at {addr}"),
         None => "none".to_owned(),
     };
     let certificate = report.certificate.as_ref().map(certificate_text).unwrap_or_default();
-    let mut text = String::new();
+    let mut text = Text::new();
     for (key, value) in [
         ("node", node.to_owned()),
         ("cluster", report.cluster_id.to_string()),
-        ("state", clean(&report.state)),
+        ("state", report.state.clone()),
         ("role", "worker".to_owned()),
         ("manager", manager),
         ("identity", certificate),
-        ("version", clean(&report.version)),
+        ("version", report.version.clone()),
     ] {
-        text.push_str(&format!("{key:<9} {value}\n"));
+        text.field(key, value);
     }
     for warning in &report.warnings {
-        text.push_str(&format!("warning   {}\n", clean(warning)));
+        text.field("warning", warning);
     }
     text
 }

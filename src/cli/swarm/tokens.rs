@@ -139,12 +139,10 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
                 };
                 return Err(Failure::refused(Code::FailedPrecondition, message).with_hint(hint));
             }
-            match context.out.json {
-                true => context
-                    .out
-                    .document(&json!({ "id": written.id, "role": role, "token": text, "version": written.revision }))?,
-                false => context.out.line(&text)?,
-            };
+            context.ui.report(
+                &json!({ "id": written.id, "role": role, "token": text, "version": written.revision }),
+                &text,
+            )?;
             if role == Role::Manager {
                 managers::tell_before_join(context);
             }
@@ -152,7 +150,7 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
         TokenCommand::Ls(args) => {
             let objects = list(context, Kind::Token, args)?;
             let format = args.format.get(args.quiet);
-            if args.quiet && !context.out.json && format.is_none() {
+            if context.ui.is_brief(args.quiet) && format.is_none() {
                 return ids(context, objects.iter().map(Object::id));
             }
             let now = Timestamp(wall_ms());
@@ -165,9 +163,9 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
                 })
                 .collect();
             if let Some(format) = format {
-                return format.print_own(&mut context.out, objects::columns(Kind::Token), &rows);
+                return format.print_own(&context.ui, objects::columns(Kind::Token), &rows);
             }
-            context.out.rows(objects::columns(Kind::Token), &rows)?;
+            context.ui.rows(objects::columns(Kind::Token), &rows)?;
         }
         TokenCommand::Inspect(names) => return inspect(context, Kind::Token, &names.objects),
         TokenCommand::Rm { objects, write } => {
@@ -205,17 +203,14 @@ fn show(context: &mut CommandContext, role: Option<Role>) -> Result<(), Failure>
     match role {
         Some(role) => {
             let token = ask(role)?;
-            match context.out.json {
-                true => context.out.document(&json!({ "role": role, "token": token }))?,
-                false => context.out.line(&token)?,
-            };
+            context.ui.report(&json!({ "role": role, "token": token }), &token)?;
         }
         None => {
             let rows = BOTH
                 .into_iter()
                 .map(|role| Ok(json!({ "role": role, "token": ask(role)? })))
                 .collect::<Result<Vec<_>, Failure>>()?;
-            context.out.rows(&[("ROLE", "role"), ("TOKEN", "token")], &rows)?;
+            context.ui.rows(&[("ROLE", "role"), ("TOKEN", "token")], &rows)?;
         }
     }
     Ok(())

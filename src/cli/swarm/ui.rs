@@ -12,7 +12,6 @@ use skep_base::sys::thread;
 use skep_daemon::web::LoopbackServer;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{Ended, Failure};
-use skep_deploy::command::output::tell;
 
 #[derive(Clone, Debug, Args)]
 pub struct UiArgs {
@@ -32,14 +31,10 @@ pub fn run(context: &mut CommandContext, args: &UiArgs) -> Ended {
             .with_hint("leave out --port, and skep takes a free one")
     })?;
     let url = server.url();
-    if context.out.json {
-        context.out.record(&json!({ "url": url }))?;
-    } else {
-        context.out.text(&format!("{url}\n"))?;
-    }
-    context.out.flush()?;
-    if std::io::stdout().is_terminal() && !context.out.json {
-        tell("The page is served until you press Ctrl-C.");
+    context.ui.stream(|| json!({ "url": url }), || url.to_string())?;
+    context.ui.flush()?;
+    if std::io::stdout().is_terminal() && context.ui.shows_progress(false) {
+        context.ui.note("The page is served until you press Ctrl-C.");
         if !args.no_open {
             open_browser(&url);
         }

@@ -11,7 +11,6 @@ use skep_base::types::{Code, Revision};
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::tell_first;
 use skep_deploy::command::sealing;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -34,10 +33,9 @@ pub fn unlock(context: &mut CommandContext, key: &UnlockKey) -> Ended {
         Ok(_) => return Err(unexpected()),
         Err(error) => return Err(Failure::from(error).while_attempting(attempted)),
     }
-    match context.out.json {
-        true => context.out.document(&json!({ "unlocked": true }))?,
-        false => context.out.line("unlocked: the manager is starting; `skep status` shows its progress")?,
-    };
+    context
+        .ui
+        .report(&json!({ "unlocked": true }), "unlocked: the manager is starting; `skep status` shows its progress")?;
     Ok(Exit::Done)
 }
 
@@ -61,7 +59,7 @@ fn rotate(context: &mut CommandContext, args: &WriteArgs) -> Ended {
     if args.change_id.is_none()
         && let Some(text) = parting(context).map_err(|failure| failure.while_attempting(attempted))?
     {
-        tell_first(context.out.json, &text);
+        context.ui.hint_first(&text);
     }
     let key = generate();
     context
@@ -75,7 +73,6 @@ fn rotate(context: &mut CommandContext, args: &WriteArgs) -> Ended {
 
 /// Waits until the unlock key protects the disk of every manager. Print the key first, so that a failure cannot hide it.
 pub fn await_sealed_keys(context: &mut CommandContext) -> Ended {
-    context.out.flush()?;
     sealing::wait(&mut context.client, context.timeout)?;
     Ok(Exit::Done)
 }
@@ -106,10 +103,7 @@ pub fn show(context: &mut CommandContext) -> Ended {
             .with_hint("turn it on with `skep cluster update --autolock`"));
     };
     let text = key.to_text();
-    match context.out.json {
-        true => context.out.document(&json!({ "unlock_key": text.as_str(), "version": version }))?,
-        false => context.out.line(&text)?,
-    };
+    context.ui.report(&json!({ "unlock_key": text.as_str(), "version": version }), text.as_str())?;
     Ok(Exit::Done)
 }
 
@@ -140,7 +134,7 @@ mod tests {
     use super::*;
     use crate::grammar::{Cli, Command};
     use crate::swarm::cluster;
-    use skep_deploy::command::output::Output;
+    use skep_deploy::command::ui::{Form, Ui};
     use skep_node::{Config, Node};
 
     #[test]
@@ -151,7 +145,7 @@ mod tests {
         let line = ["skep", "cluster", "update", "--autolock", "--timeout", "30s", "--socket", &socket];
         let cli = Cli::try_parse_from(line).unwrap();
         let Command::Cluster(lock) = &cli.command else { panic!("{cli:?}") };
-        let mut context = CommandContext::open(&cli.common, Output::new(Box::new(std::io::sink()), false)).unwrap();
+        let mut context = CommandContext::open(&cli.common, &Ui::new(Form::Text)).unwrap();
         assert_eq!(parting(&mut context).unwrap(), None);
         cluster::connected(&mut context, lock).unwrap();
         let key = current(&mut context, false).unwrap().0.unwrap();

@@ -4,13 +4,12 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::workload::service::rows;
-use skep_base::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
+use skep_base::types::api::{Action, Answer, Filter, QueryKind, WatchEvent, WatchItem, WatchRequest};
 use skep_base::types::object::Kind;
 use skep_base::types::{Code, Object, Revision};
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{Written, is_read};
+use skep_deploy::command::ui::{Text, Written};
 use skep_deploy::command::{objects, parse};
 
 #[derive(Clone, Debug, Args)]
@@ -33,19 +32,20 @@ pub fn watch(context: &mut CommandContext, args: &WatchArgs) -> Ended {
         skip_snapshot: true,
         kinds: args.kind.clone(),
         filter: Filter::default(),
-        include_old: context.out.json,
+        // Only JSON shows the former objects.
+        include_old: context.ui.pick(true, false),
     };
     let watch = context.client.watch(request, context.timeout)?;
     for item in watch {
         let item = item?;
         // A mark shows nothing, and so would never learn that the terminal or the pipe is gone.
-        if matches!(item, WatchItem::Mark { .. }) && !is_read(&std::io::stdout()) {
+        if matches!(item, WatchItem::Mark { .. }) && !context.ui.is_read() {
             return DONE;
         }
         if let Written::Closed = show_watch_item(context, item)? {
             return DONE;
         }
-        if let Written::Closed = context.out.flush()? {
+        if let Written::Closed = context.ui.flush()? {
             return DONE;
         }
     }
@@ -80,42 +80,30 @@ fn describe(object: &Object) -> String {
 fn show_watch_item(context: &mut CommandContext, item: WatchItem) -> Result<Written, Failure> {
     match item {
         WatchItem::Snapshot { .. } => Ok(Written::Yes),
-        WatchItem::Begin { revision, .. } | WatchItem::Mark { revision } => match context.out.json {
-            true => context.out.record(&json!({ "revision": revision, "mark": true })),
-            false => Ok(Written::Yes),
-        },
-        WatchItem::Change { revision, events } if context.out.json => {
-            let events: Vec<Value> = events
-                .iter()
-                .map(|event| {
-                    let mut shown = json!({
-                        "action": event.action,
-                        "kind": event.object.kind(),
-                        "object": objects::document(&event.object),
-                    });
-                    if let Some(old) = &event.old {
-                        shown["old"] = objects::document(old);
-                    }
-                    shown
-                })
-                .collect();
-            context.out.record(&json!({ "revision": revision, "events": events }))
+        WatchItem::Begin { revision, .. } | WatchItem::Mark { revision } => {
+            context.ui.stream(|| json!({ "revision": revision, "mark": true }), Text::new)
         }
-        WatchItem::Change { revision, events } => {
-            for event in &events {
-                let action = match event.action {
-                    Action::Create => "create",
-                    Action::Update => "update",
-                    Action::Remove => "remove",
-                };
-                let kind = event.object.kind();
-                let id = event.object.id();
-                let name = clean(&describe(&event.object));
-                if let Written::Closed = context.out.line(&format!("{revision} {action} {kind} {id} {name}"))? {
-                    return Ok(Written::Closed);
-                }
-            }
-            Ok(Written::Yes)
-        }
+        WatchItem::Change { revision, events } => context.ui.stream(
+            || json!({ "revision": revision, "events": events.iter().map(event_document).collect::<Value>() }),
+            || Text::of(events.iter().map(|event| event_line(revision, event))),
+        ),
     }
+}
+
+fn event_document(event: &WatchEvent) -> Value {
+    let mut document =
+        json!({ "action": event.action, "kind": event.object.kind(), "object": objects::document(&event.object) });
+    if let Some(old) = &event.old {
+        document["old"] = objects::document(old);
+    }
+    document
+}
+
+fn event_line(revision: Revision, event: &WatchEvent) -> String {
+    let action = match event.action {
+        Action::Create => "create",
+        Action::Update => "update",
+        Action::Remove => "remove",
+    };
+    format!("{revision} {action} {} {} {}", event.object.kind(), event.object.id(), describe(&event.object))
 }

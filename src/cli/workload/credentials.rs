@@ -13,8 +13,8 @@ use skep_base::text;
 use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::text::TextFile;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::stack::{Source, Warnings, read_credentials};
 
 /// The contents of a file of credentials.
@@ -46,12 +46,12 @@ pub enum Meaning {
 
 impl Reader {
     /// Reads the file at `path`, or standard input for `-`, and prints the warnings.
-    pub fn read(&self, path: &Path, is_json: bool) -> Result<Credentials, Failure> {
+    pub fn read(&self, path: &Path, ui: &Ui) -> Result<Credentials, Failure> {
         let file = TextFile::read(path, self.limit_bytes)?;
         let mut warnings = Vec::new();
         let credentials = self.parse(&file, path.parent().unwrap_or(Path::new("")), &mut warnings)?;
         for warning in &warnings {
-            warn(is_json, warning);
+            ui.warn(warning);
         }
         Ok(credentials)
     }

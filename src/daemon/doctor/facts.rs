@@ -459,7 +459,7 @@ mod tests {
 
     use super::*;
     use skep_base::types::api::Admin;
-    use skep_deploy::command::output::Output;
+    use skep_deploy::command::ui::{Form, Ui};
     use skep_node::{Config, Node};
 
     #[test]
@@ -488,8 +488,8 @@ mod tests {
             context: None,
             is_about_this_machine: true,
         };
-        let out = Output::new(Box::new(std::io::sink()), false);
-        let mut context = context::CommandContext::open(&common, out).unwrap();
+        let ui = &Ui::new(Form::Text);
+        let mut context = context::CommandContext::open(&common, ui).unwrap();
         context.admin(&Admin::Snapshot).unwrap();
         drop(context);
         node.stop(Duration::from_secs(5));

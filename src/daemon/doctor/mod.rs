@@ -18,30 +18,20 @@ pub use checks::examine;
 
 use crate::findings::{Finding, exit, line, rows};
 use skep_deploy::command::args::Common;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Ended;
-use skep_deploy::command::output::{Output, Written, tell};
+use skep_deploy::command::ui::{Text, Ui};
 
 /// Runs `skep doctor`.
-pub fn run(common: &Common, out: &mut Output) -> Ended {
-    if !out.json {
-        let host = clean(&rustix::system::uname().nodename().to_string_lossy());
-        tell(&format!("skep: checking only this machine, {host}; `skep doctor --all` checks every node of a swarm"));
-    }
+pub fn run(common: &Common, ui: &Ui) -> Ended {
+    let system = rustix::system::uname();
+    let host = system.nodename().to_string_lossy();
+    ui.note(format!("skep: checking only this machine, {host}; `skep doctor --all` checks every node of a swarm"));
     let findings = examine(&facts::collect(common)?);
-    if out.json {
-        out.document(&rows(&findings))?;
-    } else {
-        for line in lines(&findings) {
-            if let Written::Closed = out.line(&line)? {
-                break;
-            }
-        }
-    }
+    ui.report(&rows(&findings), lines(&findings))?;
     Ok(exit(&findings))
 }
 
 /// Returns a line of text for each finding.
-pub fn lines(findings: &[Finding]) -> Vec<String> {
-    findings.iter().map(line).collect()
+pub fn lines(findings: &[Finding]) -> Text {
+    Text::of(findings.iter().map(line))
 }

@@ -33,30 +33,30 @@ use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{DOCKER_SOCKET_FILE, OPTIONS_FILE, SOCKET_FILE, SYSTEM_DATA_DIR};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Exit, Failure, refusal};
-use skep_deploy::command::output::{Output, progress, warn};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::backup::standby::notice_of;
 use skep_node::Phase;
 use skep_transport::client::Client;
 
 /// `skep install`.
-pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
+pub fn install(common: &Common, args: &InstallArgs, ui: &Ui) -> Ended {
     if args.admit_nodes {
         let changes = members::admit(&[]).map_err(|it| it.while_attempting(|| "cannot admit nodes".to_owned()))?;
-        out.line(&json!(changes).to_string())?;
+        ui.record(&json!(changes))?;
         return DONE;
     }
     let attempted = |failure: Failure| failure.while_attempting(|| "cannot install".to_owned());
     let lock = systemd::lock(common).map_err(attempted)?;
-    let mut installation = Installation::prepare(common, args).map_err(attempted)?;
+    let mut installation = Installation::prepare(ui, args).map_err(attempted)?;
     let missing = requirements::missing(&installation.flags, Path::new("/"));
     for warning in &missing.warnings {
-        warn(common.json, warning);
+        ui.warn(warning);
     }
     if installation.before.is_new
         && let Some(free_bytes) = requirements::free_bytes()
         && let Some(warning) = requirements::small_disk_warning(&installation.flags, free_bytes)
     {
-        warn(common.json, &warning);
+        ui.warn(&warning);
     }
     installation.add_packages(args, &missing.packages).map_err(attempted)?;
     let patience = if common.is_limited { common.timeout } else { READY_PATIENCE };
@@ -68,29 +68,28 @@ pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
     installation.record_membership()?;
     let status = match status {
         Some(status) if status.is_in(ReportedState::Ready) => status,
-        Some(status) if installation.is_waiting_founder(&status) => return report_waiting(&status, out),
+        Some(status) if installation.is_waiting_founder(&status) => return report_waiting(&status, ui),
         status => return Err(not_ready(status.as_deref())),
     };
     // The shim must be able to change the firewall while the paths are tested.
     drop(lock);
     if installation.joins {
-        joining::admit_earlier_nodes(&status, &installation.flags, common.json);
+        joining::admit_earlier_nodes(&status, &installation.flags, ui);
     }
     if installation.before.is_new {
-        joining::name_private_link(&installation.flags, common.json);
+        joining::name_private_link(&installation.flags, ui);
     }
     installation.name_closed_ports(args);
-    installation.report(&status, out)?;
+    installation.report(&status, ui)?;
     if installation.joins && !args.for_node_add {
-        out.flush()?;
         let patience = if common.is_limited { common.timeout } else { paths::PATIENCE };
-        joining::test_paths(installation.client(), &status, &installation.flags, patience, common.json)?;
+        joining::test_paths(installation.client(), &status, &installation.flags, patience, ui)?;
     }
     DONE
 }
 
 struct Installation {
-    json: bool,
+    ui: Ui,
     binary: PathBuf,
     flags: Flags,
     token: Option<Sensitive>,
@@ -124,7 +123,7 @@ type LogFiles = BTreeMap<PathBuf, Option<SystemTime>>;
 
 impl Installation {
     /// Checks all that can be checked without a change.
-    fn prepare(common: &Common, args: &InstallArgs) -> Result<Self, Failure> {
+    fn prepare(ui: &Ui, args: &InstallArgs) -> Result<Self, Failure> {
         let dir = Path::new(SYSTEM_DATA_DIR);
         let binary = units::binary();
         let before = Before::find(&binary)?;
@@ -136,7 +135,7 @@ impl Installation {
             Ok(Some(token)) if skep_node::is_member(dir) && run::is_foreign(&token, dir) => return Err(other_swarm()),
             // The command that joined a node can be repeated after its token file is gone.
             Ok(None) | Err(_) if plan::is_member(before.phase) && given.has("join") => {
-                warn(common.json, "--join has no effect: this machine is a node already, and stays in its swarm");
+                ui.warn("--join has no effect: this machine is a node already, and stays in its swarm");
                 None
             }
             _ if plan::is_member(before.phase) => None,
@@ -147,10 +146,10 @@ impl Installation {
         let founder_secret = args.run.founder_secret_file.as_deref().map(run::founders::read_secret).transpose()?;
         if let Some(stored) = flags.get("founder-secret-file") {
             let secret = founder_secret.clone().map_or_else(|| run::founders::read_secret(Path::new(stored)), Ok)?;
-            run::founders::check(flags.all("founders"), &secret, common.json)?;
+            run::founders::check(flags.all("founders"), &secret, ui)?;
         }
         if before.is_new {
-            joining::choose_listen(&mut flags, common.json);
+            joining::choose_listen(&mut flags, ui);
         }
         flags.render().map_err(Failure::usage)?;
         let registries = args.registry_settings.as_deref().map(RegistrySettings::read).transpose()?.unwrap_or_default();
@@ -162,7 +161,7 @@ impl Installation {
             record.firewall = Some(plan.opened.clone());
         }
         Ok(Self {
-            json: common.json,
+            ui: ui.clone(),
             binary,
             flags,
             token,
@@ -184,10 +183,10 @@ impl Installation {
         let is_new = self.before.is_new && self.flags.get("executor") != Some("none");
         let mut for_https = requirements::missing_for_https(args.https || is_new, args.floating, Path::new("/"));
         if args.https {
-            packages::offer(&std::mem::take(&mut for_https), true, self.json)?;
+            packages::offer(&std::mem::take(&mut for_https), true, &self.ui)?;
         }
         if args.backup {
-            packages::add_restic(self.json);
+            packages::add_restic(&self.ui);
         }
         let mut for_encryption = Vec::new();
         if is_new || args.install_packages {
@@ -198,11 +197,11 @@ impl Installation {
             &[for_containers, &for_https].concat(),
             &for_encryption,
             args.install_packages,
-            self.json,
+            &self.ui,
         )?;
         self.has_new_packages = is_installed && !for_containers.is_empty();
         if let Some(fault) = requirements::fault_of_crun(&self.flags) {
-            self.has_new_packages |= packages::add_runc(&fault, args.install_packages || is_installed, self.json);
+            self.has_new_packages |= packages::add_runc(&fault, args.install_packages || is_installed, &self.ui);
         }
         Ok(())
     }
@@ -223,7 +222,7 @@ impl Installation {
         write_options(&mut self.changes, &self.before.options, &self.flags)?;
         self.fit_to_machine()?;
         for path in self.changes.files() {
-            progress(self.json, &format!("{} {}", if path.exists() { "wrote" } else { "removed" }, path.display()));
+            self.ui.note(format!("{} {}", if path.exists() { "wrote" } else { "removed" }, path.display()));
         }
         // systemd does not always notice a new drop-in by itself.
         if !self.is_daemon_current() || self.changes.files().any(|path| path.starts_with(units::UNIT_DIR)) {
@@ -258,7 +257,7 @@ impl Installation {
         let created = self.registries.write(Path::new(CONFIG_DIR), write_file, &mut warnings)?;
         self.record.registry_files.extend(created);
         for warning in &warnings {
-            warn(self.json, warning);
+            self.ui.warn(warning);
         }
         self.record.save(&mut self.changes)
     }
@@ -268,7 +267,7 @@ impl Installation {
         let Some(plan) = self.firewall.as_ref().filter(|plan| !plan.is_empty()) else { return Ok(()) };
         let lines = plan.apply().map_err(bad_firewall)?;
         for line in lines.iter().chain(&plan.advice()) {
-            progress(self.json, line);
+            self.ui.note(line);
         }
         Ok(())
     }
@@ -282,15 +281,15 @@ impl Installation {
         let purposes = self.before.asked_purposes(args).into_iter();
         let warnings: Vec<_> = purposes.flat_map(|it| closed_by_plain_rules(it, &self.flags, further)).collect();
         for warning in &warnings {
-            warn(self.json, warning);
+            self.ui.warn(warning);
         }
         if warnings.is_empty() && self.firewall.is_none() && (args.open_firewall.is_some() || args.https) {
             let doubts = if args.https { super::firewall::closed_to_strangers() } else { Vec::new() };
             for doubt in &doubts {
-                progress(self.json, doubt);
+                self.ui.note(doubt);
             }
             if doubts.is_empty() {
-                progress(self.json, "found no firewall on this machine that closes skep's ports");
+                self.ui.note("found no firewall on this machine that closes skep's ports");
             }
         }
     }
@@ -320,7 +319,7 @@ impl Installation {
         let Some(group) = self.flags.get("socket-group") else { return self.changes.remove(&units::group_drop_in()) };
         if systemd::run("getent", &["group", group]).is_err() {
             systemd::run("/usr/sbin/groupadd", &["--system", group])?;
-            progress(self.json, &format!("created the group {group}; add users with `usermod -aG {group} USER`"));
+            self.ui.note(format!("created the group {group}; add users with `usermod -aG {group} USER`"));
         }
         self.changes.write(&units::group_drop_in(), units::group_text(group).as_bytes(), 0o644)
     }
@@ -337,7 +336,7 @@ impl Installation {
                 None if self.before.daemon.is_active => "restarting the daemon; its tasks keep running".to_owned(),
                 None => "starting the daemon".to_owned(),
             };
-            progress(self.json, &step);
+            self.ui.note(&step);
             systemctl(&["stop", DAEMON.name])?;
             self.log_at_restart = Some(log_files());
         }
@@ -360,7 +359,7 @@ impl Installation {
                     };
                 }
                 if !status.is_in(ReportedState::Ready) && !std::mem::replace(&mut has_said_why, true) {
-                    progress(self.json, &format!("the daemon runs; waiting until it is ready: {}", state_of(status)));
+                    self.ui.note(format!("the daemon runs; waiting until it is ready: {}", state_of(status)));
                 }
             }
             match status.as_ref().map(|status| status.known_state()) {
@@ -445,7 +444,7 @@ impl Installation {
             systemctl(&["disable", "--no-reload", DAEMON.name])?;
         }
         if let Some(Err(failure)) = self.firewall.as_ref().map(FirewallChange::undo) {
-            warn(self.json, &failure.message);
+            self.ui.warn(&failure.message);
         }
         self.changes.undo()?;
         systemctl(&["daemon-reload"])?;
@@ -477,9 +476,9 @@ impl Installation {
         Some(record.value)
     }
 
-    fn report(&self, status: &StatusReport, out: &mut Output) -> Ended {
+    fn report(&self, status: &StatusReport, ui: &Ui) -> Ended {
         let members = if let Some(Answer::Members(all)) = self.ask(QueryKind::Members) { all } else { Vec::new() };
-        let address = members.iter().find(|member| member.node_id == status.node_id).map(|it| clean(&it.addr));
+        let address = members.iter().find(|member| member.node_id == status.node_id).map(|it| it.addr.clone());
         let role = if status.role == RaftState::Worker { "worker" } else { "manager" };
         let is_changed = self.log_at_restart.is_some()
             || self.changes.files().next().is_some()
@@ -487,26 +486,27 @@ impl Installation {
             || self.firewall.as_ref().is_some_and(|plan| !plan.is_empty());
         let standby = self.standby();
         if let Some(standby) = &standby {
-            warn(self.json, notice_of(standby));
+            self.ui.warn(notice_of(standby));
         }
-        if self.json {
-            out.document(&json!({
-                "node_id": status.node_id, "name": status.name, "role": role, "addr": address,
-                "version": VERSION, "changed": is_changed,
-            }))?;
-            return DONE;
-        }
+        let document = json!({
+            "node_id": status.node_id, "name": status.name, "role": role, "addr": address,
+            "version": VERSION, "changed": is_changed,
+        });
         let place = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
         let remark = if is_changed { "" } else { "; nothing was changed" };
-        out.line(&format!("{} is ready: a {role}{place}, with skep {VERSION}{remark}", clean(&status.name)))?;
+        let mut text = Text::of([format!("{} is ready: a {role}{place}, with skep {VERSION}{remark}", status.name)]);
         let is_new_swarm = !plan::is_member(self.before.phase)
             && members.len() == 1
             && standby.is_none()
             && self.flags.all("founders").len() < 2;
         if is_new_swarm && let Some(address) = address {
             let default = format!("{SYSTEM_DATA_DIR}/{DOCKER_SOCKET_FILE}");
-            out.text(&next_steps(&address, self.flags.get("docker-socket").unwrap_or(&default)))?;
+            text.append(&Text::block(&next_steps(
+                &clean(&address),
+                self.flags.get("docker-socket").unwrap_or(&default),
+            )));
         }
+        ui.report(&document, text)?;
         DONE
     }
 }
@@ -637,17 +637,14 @@ fn other_swarm() -> Failure {
     )
 }
 
-fn report_waiting(status: &StatusReport, out: &mut Output) -> Ended {
+fn report_waiting(status: &StatusReport, ui: &Ui) -> Ended {
     let waits_for = status.warnings.join("; ");
-    if out.json {
-        out.document(&json!({
-            "node_id": null, "name": status.name, "role": "manager", "addr": null,
-            "version": VERSION, "changed": true, "waiting": waits_for,
-        }))?;
-        return DONE;
-    }
-    out.line(&format!("{} has skep {VERSION}, and is {}", clean(&status.name), clean(&waits_for)))?;
-    out.line("It goes on by itself; `skep status` shows how far it is.")?;
+    let document = json!({
+        "node_id": null, "name": status.name, "role": "manager", "addr": null,
+        "version": VERSION, "changed": true, "waiting": waits_for,
+    });
+    let state = format!("{} has skep {VERSION}, and is {waits_for}", status.name);
+    ui.report(&document, Text::of([&state, "It goes on by itself; `skep status` shows how far it is."]))?;
     DONE
 }
 

@@ -19,16 +19,16 @@ use skep_base::types::workload::addresses::is_public;
 use skep_base::types::workload::path_test::PathTest;
 use skep_deploy::command::address;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{progress, warn};
 use skep_deploy::command::sudo::as_root;
+use skep_deploy::command::ui::Ui;
 use skep_node::LinkAddress;
 use skep_transport::client::Client;
 
 /// Makes a new node listen on IPv6 if it needs that. The daemon's default is IPv4 alone.
-pub fn choose_listen(flags: &mut Flags, json: bool) {
+pub fn choose_listen(flags: &mut Flags, ui: &Ui) {
     let is_ipv6_only = advertise::is_ipv6_only();
     if is_ipv6_only && flags.get("executor") != Some("none") {
-        warn(json, advertise::NO_WAY_OUT);
+        ui.warn(advertise::NO_WAY_OUT);
     }
     let names_ipv6 = ["join", "advertise", "founders"].iter().filter_map(|name| flags.get(name)).any(has_only_ipv6);
     if !flags.has("listen") && (is_ipv6_only || names_ipv6) {
@@ -42,7 +42,7 @@ fn has_only_ipv6(address: &str) -> bool {
 }
 
 /// Names the private link of a new node for which skep has chosen a public address.
-pub fn name_private_link(flags: &Flags, json: bool) {
+pub fn name_private_link(flags: &Flags, ui: &Ui) {
     if flags.has("advertise")
         || flags.has("founders")
         || flags.get("listen").is_some_and(|listen| !listen.starts_with("[::]"))
@@ -53,7 +53,7 @@ pub fn name_private_link(flags: &Flags, json: bool) {
     let mut links = skep_node::link_addresses().unwrap_or_default();
     links.retain(|address| usable.contains(&address.ip));
     if let Some(note) = private_link_note(&firewall::own_addresses(flags), &links) {
-        progress(json, &note);
+        ui.note(&note);
     }
 }
 
@@ -72,7 +72,7 @@ fn private_link_note(chosen: &[IpAddr], usable: &[LinkAddress]) -> Option<String
 
 /// Admits the earlier nodes in the firewall of a node that has just joined. The daemon would do that too, but a moment
 /// later and without a word to the operator.
-pub fn admit_earlier_nodes(status: &StatusReport, flags: &Flags, json: bool) {
+pub fn admit_earlier_nodes(status: &StatusReport, flags: &Flags, ui: &Ui) {
     if flags.get("executor") == Some("none") {
         return;
     }
@@ -84,10 +84,10 @@ pub fn admit_earlier_nodes(status: &StatusReport, flags: &Flags, json: bool) {
     match members::admit(&[]) {
         Ok(lines) => {
             for line in lines {
-                progress(json, &line);
+                ui.note(&line);
             }
         }
-        Err(failure) => warn(json, &format!("cannot admit the other nodes in the firewall: {}", failure.message)),
+        Err(failure) => ui.warn(&format!("cannot admit the other nodes in the firewall: {}", failure.message)),
     }
 }
 
@@ -97,24 +97,24 @@ pub fn test_paths(
     status: &StatusReport,
     flags: &Flags,
     patience: Duration,
-    json: bool,
+    ui: &Ui,
 ) -> Result<(), Failure> {
     match client {
         Some(mut client) if status.role != RaftState::Worker => {
             if let Ok(Answer::Members(managers)) = client.query(QueryKind::Members, true, LIST_PATIENCE) {
-                paths::warn_of_two_managers(managers.len(), json);
+                paths::warn_of_two_managers(managers.len(), ui);
             }
-            paths::test_all(&mut client, &BTreeSet::from([status.node_id]), patience, json)
+            paths::test_all(&mut client, &BTreeSet::from([status.node_id]), patience, ui)
         }
         _ if flags.get("executor") == Some("none") => Ok(()),
-        _ => test_own_paths(patience, json),
+        _ => test_own_paths(patience, ui),
     }
 }
 
 /// Probes the other nodes from this machine, which is a worker.
-fn test_own_paths(patience: Duration, json: bool) -> Result<(), Failure> {
+fn test_own_paths(patience: Duration, ui: &Ui) -> Result<(), Failure> {
     let Some(mut saved) = saved_list() else {
-        warn(json, "the paths to the other nodes were not tested, because no manager has sent a list of them");
+        ui.warn("the paths to the other nodes were not tested, because no manager has sent a list of them");
         return Ok(());
     };
     let round = || {
@@ -128,8 +128,8 @@ fn test_own_paths(patience: Duration, json: bool) -> Result<(), Failure> {
         let reports = BTreeMap::from([(own, skep_worker::network::paths::exchange::run(&test, own))]);
         Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), is_incomplete: false })
     };
-    let last = paths::repeat(round, patience, json)?;
-    paths::conclude(&last, json)
+    let last = paths::repeat(round, patience, ui)?;
+    paths::conclude(&last, ui)
 }
 
 /// Managers of an earlier release send no list.

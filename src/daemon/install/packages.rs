@@ -1,7 +1,6 @@
 //! Installs what is missing with the machine's package manager, if the operator agrees. `uninstall` removes no package.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -10,8 +9,8 @@ use super::systemd;
 use skep_base::sys::child::find_program;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{progress, tell, warn};
 use skep_deploy::command::sudo::as_root;
+use skep_deploy::command::ui::Ui;
 use skep_worker::restic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +37,8 @@ enum Purpose {
 }
 
 /// Returns whether the packages were installed. If not, a message has the command.
-pub fn offer(packages: &[Package], is_requested: bool, json: bool) -> Result<bool, Failure> {
-    offer_with(packages, &[], is_requested, json)
+pub fn offer(packages: &[Package], is_requested: bool, ui: &Ui) -> Result<bool, Failure> {
+    offer_with(packages, &[], is_requested, ui)
 }
 
 /// As [`offer`], with one question for `others` and for what only the tunnel between nodes needs.
@@ -47,7 +46,7 @@ pub fn offer_with(
     others: &[Package],
     for_encryption: &[Package],
     is_requested: bool,
-    json: bool,
+    ui: &Ui,
 ) -> Result<bool, Failure> {
     let packages = &[others, for_encryption].concat();
     if packages.is_empty() {
@@ -62,23 +61,23 @@ pub fn offer_with(
     if !for_encryption.is_empty() {
         purposes.insert(Purpose::Encryption);
     }
-    let is_agreed = || is_requested || !json && agrees(&question(&purposes, &list));
+    let is_agreed = || is_requested || ui.offer(question(&purposes, &list));
     let agreed = if found.is_some() && is_agreed() { found } else { None };
     let Some((manager, program)) = agreed else {
         if let Some(first) = purposes.iter().find(|purpose| **purpose != Purpose::Encryption) {
-            name_missing(*first, others, known, json);
+            name_missing(*first, others, known, ui);
         }
         if !for_encryption.is_empty() {
-            name_missing(Purpose::Encryption, for_encryption, known, json);
+            name_missing(Purpose::Encryption, for_encryption, known, ui);
         }
         return Ok(false);
     };
-    progress(json, &format!("installing the packages {list}"));
-    manager.install(&program, packages, json)?;
+    ui.note(format!("installing the packages {list}"));
+    manager.install(&program, packages, ui)?;
     // Debian starts a service with the package, but the shim runs these programs itself.
     for (_, name) in packages.iter().zip(names).filter(|(package, _)| package.purpose() == Purpose::Https) {
         if let Err(failure) = systemd::systemctl(&["disable", "--now", &format!("{name}.service")]) {
-            warn(json, &failure.message);
+            ui.warn(&failure.message);
         }
     }
     Ok(true)
@@ -90,63 +89,60 @@ fn question(purposes: &BTreeSet<Purpose>, list: &str) -> String {
 }
 
 /// Says what the node cannot do without these packages, and how to get them.
-fn name_missing(purpose: Purpose, packages: &[Package], manager: Option<&Manager>, json: bool) {
+fn name_missing(purpose: Purpose, packages: &[Package], manager: Option<&Manager>, ui: &Ui) {
     let names: Vec<_> = packages.iter().map(|package| package.name(manager)).collect();
     let list = names.join(" ");
     let restart = as_root("systemctl restart skep");
     match (purpose, manager.map(|manager| manager.command(packages))) {
-        (Purpose::Backups, _) => warn(json, "no package manager is known here to install restic"),
-        (Purpose::Https, None) => warn(json, &format!("before this node serves HTTPS, install the packages {list}")),
-        (Purpose::Https, Some(command)) => progress(json, &format!("before this node serves HTTPS, run `{command}`")),
-        (Purpose::Encryption, None) => progress(json, &format!("{BEFORE_ENCRYPTION}, install the packages {list}")),
-        (Purpose::Encryption, Some(command)) => progress(json, &format!("{BEFORE_ENCRYPTION}, run `{command}`")),
+        (Purpose::Backups, _) => ui.warn("no package manager is known here to install restic"),
+        (Purpose::Https, None) => ui.warn(&format!("before this node serves HTTPS, install the packages {list}")),
+        (Purpose::Https, Some(command)) => ui.note(format!("before this node serves HTTPS, run `{command}`")),
+        (Purpose::Encryption, None) => ui.note(format!("{BEFORE_ENCRYPTION}, install the packages {list}")),
+        (Purpose::Encryption, Some(command)) => ui.note(format!("{BEFORE_ENCRYPTION}, run `{command}`")),
         (Purpose::Containers, None) => {
-            warn(json, &format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`"));
+            ui.warn(&format!("{NO_CONTAINERS}: install the packages {list}, and run `{restart}`"));
         }
         (Purpose::Containers, Some(command)) => {
             let remedy = format!("run `{command}` and `{restart}`, or `skep install --install-packages`");
-            warn(json, &format!("{NO_CONTAINERS}: {remedy}"));
+            ui.warn(&format!("{NO_CONTAINERS}: {remedy}"));
         }
     }
 }
 
 /// Asks root at a terminal whether to install HAProxy, if it is missing. A local cluster works without it, but has no sites.
-pub fn offer_haproxy() {
-    let can_ask = rustix::process::geteuid().is_root() && io::stdin().is_terminal() && io::stderr().is_terminal();
+pub fn offer_haproxy(ui: &Ui) {
+    let can_ask = rustix::process::geteuid().is_root() && ui.has_person();
     if can_ask
         && find_program("haproxy").is_err()
-        && let Err(failure) = offer(&[Package::Haproxy], false, false)
+        && let Err(failure) = offer(&[Package::Haproxy], false, ui)
     {
-        warn(false, &failure.message);
+        ui.warn(&failure.message);
     }
 }
 
 /// Some distributions have no restic, or one that is too old, and a file in `/usr/local/bin` takes its place. The node works
 /// without it.
-pub fn add_restic(json: bool) {
+pub fn add_restic(ui: &Ui) {
     if find_program("restic").is_err()
-        && let Err(failure) = offer(&[Package::Restic], true, json)
+        && let Err(failure) = offer(&[Package::Restic], true, ui)
     {
-        warn(json, &failure.message);
+        ui.warn(&failure.message);
     }
     if let Err(fault) = restic::installed() {
-        warn(
-            json,
-            &format!("this node cannot make backups yet: {}; {}", fault.message, fault.hint.unwrap_or_default()),
-        );
+        ui.warn(&format!("this node cannot make backups yet: {}; {}", fault.message, fault.hint.unwrap_or_default()));
     }
 }
 
 /// Adds runc beside a crun that has failed its trial with `fault`, and returns whether that has worked. A failure only
 /// warns, because crun may still run most containers.
-pub fn add_runc(fault: &str, is_requested: bool, json: bool) -> bool {
+pub fn add_runc(fault: &str, is_requested: bool, ui: &Ui) -> bool {
     let why = format!("crun cannot run containers with no-new-privileges here ({fault})");
     if !is_requested {
-        warn(json, &format!("{why}; `{}` adds runc", as_root("skep install --install-packages")));
+        ui.warn(&format!("{why}; `{}` adds runc", as_root("skep install --install-packages")));
         return false;
     }
-    progress(json, &why);
-    offer(&[Package::Runc], true, json).inspect_err(|failure| warn(json, &failure.message)).unwrap_or(false)
+    ui.note(&why);
+    offer(&[Package::Runc], true, ui).inspect_err(|failure| ui.warn(&failure.message)).unwrap_or(false)
 }
 
 impl Purpose {
@@ -228,14 +224,14 @@ impl Manager {
     }
 
     /// Installs the packages together, or else one by one. runc stands in for a crun that the distribution lacks.
-    fn install(&self, program: &Path, packages: &[Package], json: bool) -> Result<(), Failure> {
+    fn install(&self, program: &Path, packages: &[Package], ui: &Ui) -> Result<(), Failure> {
         let deadline = monotonic() + LOCK_PATIENCE;
         let run = |arguments: &str, packages: &[Package]| {
             let mut command = Command::new(program);
             // needrestart would restart services, among them a shim that has no exception yet.
             command.envs([("DEBIAN_FRONTEND", "noninteractive"), ("NEEDRESTART_SUSPEND", "1")]);
             command.args(arguments.split(' ')).args(packages.iter().map(|package| package.name(Some(self))));
-            self.run_when_unlocked(&mut command, deadline, json)
+            self.run_when_unlocked(&mut command, deadline, ui)
         };
         // It fails if any one source is away, and the packages may come from another.
         let failed_refresh = self.refresh.and_then(|refresh| run(refresh, &[]).err());
@@ -245,7 +241,7 @@ impl Manager {
         for &package in packages {
             let Err(mut failure) = run(self.unattended, &[package]) else { continue };
             if package == Package::Crun && run(self.unattended, &[Package::Runc]).is_ok() {
-                progress(json, &format!("installed runc in place of crun, because {}", failure.message));
+                ui.note(format!("installed runc in place of crun, because {}", failure.message));
                 continue;
             }
             if let Some(refresh) = &failed_refresh {
@@ -262,14 +258,14 @@ impl Manager {
                 );
             };
             let name = package.name(Some(self));
-            warn(json, &format!("going on without {name}, because {optional_use}: {}", failure.message));
+            ui.warn(&format!("going on without {name}, because {optional_use}: {}", failure.message));
         }
         Ok(())
     }
 
     /// A new server upgrades itself in its first minutes. apt's own `DPkg::Lock::Timeout` covers neither the lock of the
     /// lists nor that of the downloads.
-    fn run_when_unlocked(&self, command: &mut Command, deadline: Instant, json: bool) -> Result<(), Failure> {
+    fn run_when_unlocked(&self, command: &mut Command, deadline: Instant, ui: &Ui) -> Result<(), Failure> {
         let mut has_said = false;
         loop {
             let Err(failure) = systemd::output(command) else { return Ok(()) };
@@ -280,27 +276,12 @@ impl Manager {
             if !has_said {
                 let minutes = LOCK_PATIENCE.as_secs() / 60;
                 let program = self.program;
-                progress(
-                    json,
-                    &format!("another process holds the lock of {program}; waiting up to {minutes} minutes"),
-                );
+                ui.note(format!("another process holds the lock of {program}; waiting up to {minutes} minutes"));
                 has_said = true;
             }
             std::thread::sleep(LOCK_POLL);
         }
     }
-}
-
-/// Only a person at a terminal is asked.
-fn agrees(question: &str) -> bool {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return false;
-    }
-    tell(question);
-    let mut answer = String::new();
-    // The end of the input is no answer.
-    io::stdin().read_line(&mut answer).is_ok_and(|length| length > 0)
-        && ["", "y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
 const LOCK_PATIENCE: Duration = Duration::from_secs(600);
@@ -352,6 +333,7 @@ const MANAGERS: [Manager; 4] = [
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skep_deploy::command::ui::Form;
 
     /// Installs crun and catatonit with a `script` in the place of apt. Returns the calls that have succeeded.
     fn check(script: &str) -> Result<String, Failure> {
@@ -363,7 +345,7 @@ mod tests {
         let arguments = |verb: &str| -> &'static str { format!("{} {verb}", path.display()).leak() };
         let [apt, ..] = MANAGERS;
         let apt = Manager { unattended: arguments("install"), refresh: Some(arguments("update")), ..apt };
-        apt.install(Path::new("/bin/sh"), &[Package::Crun, Package::Catatonit], false)?;
+        apt.install(Path::new("/bin/sh"), &[Package::Crun, Package::Catatonit], &Ui::new(Form::Text))?;
         Ok(std::fs::read_to_string(dir.path().join("calls")).unwrap())
     }
 

@@ -24,16 +24,15 @@ use skep_base::types::workload::volumes::paths::MANAGED_ROOT;
 use skep_base::types::{Code, Kind, Object, Role};
 use skep_deploy::command::args::{Common, WriteArgs};
 use skep_deploy::command::context::{CommandContext, DOCKER_SOCKET_FILE, OPTIONS_FILE, SYSTEM_DATA_DIR, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
-use skep_deploy::command::output::{Output, progress, warn};
-use skep_deploy::command::{live_data, nodes, question};
+use skep_deploy::command::ui::{Text, Ui};
+use skep_deploy::command::{live_data, nodes};
 use skep_worker::docker::{Discovery, Leftovers};
 use skep_worker::oci::volumes::Volumes;
 
 /// `skep uninstall`.
-pub fn uninstall(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
-    remove_node(common, args, out).map_err(|failure| failure.while_attempting(|| "cannot uninstall".to_owned()))
+pub fn uninstall(common: &Common, args: &UninstallArgs, ui: &Ui) -> Ended {
+    remove_node(common, args, ui).map_err(|failure| failure.while_attempting(|| "cannot uninstall".to_owned()))
 }
 
 /// What the swarm loses with this node.
@@ -46,28 +45,27 @@ enum Standing {
     Alone,
 }
 
-fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
+fn remove_node(common: &Common, args: &UninstallArgs, ui: &Ui) -> Ended {
     let _lock = systemd::lock(common)?;
     let dir = Path::new(SYSTEM_DATA_DIR);
     let binary = units::binary();
-    let json = common.json;
     let is_installed = DAEMON.path().exists();
     let was_installed = is_installed || Path::new(OPTIONS_FILE).exists();
     if !(is_installed || args.purge && (was_installed || dir.exists())) {
-        return report(out, false, "skep is not installed as a service");
+        return report(ui, false, "skep is not installed as a service");
     }
     // A unit with another data directory is not ours to remove.
     DAEMON.local_settings(&fs::read_to_string(DAEMON.path()).unwrap_or_default(), &binary)?;
     let flags = options::read(&fs::read_to_string(OPTIONS_FILE).unwrap_or_default()).unwrap_or_default();
     let unless_forced = |failure: Failure| match args.force {
         true => {
-            warn(json, &failure.message);
+            ui.warn(&failure.message);
             Ok(())
         }
         false => Err(Failure { hint: format!("{}; --force goes on all the same", failure.hint), ..failure }),
     };
     let record = Record::load().or_else(|it| unless_forced(it).map(|()| Record::default()))?;
-    let mut daemon = connect_settled(common, &flags)?;
+    let mut daemon = connect_settled(ui, common, &flags)?;
     if daemon.is_some() && UnitState::of(DAEMON)?.pid.is_none() {
         return Err(refusal(format!("a daemon that is not skep.service uses {SYSTEM_DATA_DIR}"), "stop it first"));
     }
@@ -79,36 +77,36 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
         let live = daemon.as_mut().and_then(|daemon| live_data::find(daemon, standing == Standing::Manager));
         check_unused(live.as_deref(), &volumes).or_else(unless_forced)?;
     }
-    question::ask(&consequences(args, standing, &volumes), args.yes, json, std::io::stdin().lock())?;
+    ui.confirm(consequences(args, standing, &volumes), args.yes)?;
 
     // The question may have outlasted the connection.
     let mut has_left = false;
-    if let Some(daemon) = &mut connect_settled(common, &flags)? {
+    if let Some(daemon) = &mut connect_settled(ui, common, &flags)? {
         if standing == Standing::Manager && !skep_node::is_worker(dir) {
-            progress(json, "leaving the managers");
+            ui.note("leaving the managers");
             demote(daemon).or_else(unless_forced)?;
         }
-        progress(json, "stopping the tasks");
+        ui.note("stopping the tasks");
         // What this misses is stopped below, without notice to the swarm.
         let _ = nodes::stop_tasks_for_good(daemon);
         if args.purge && standing != Standing::Alone {
-            has_left = leave(daemon).inspect_err(|failure| warn(json, &failure.message)).is_ok();
+            has_left = leave(daemon).inspect_err(|failure| ui.warn(&failure.message)).is_ok();
         }
     }
     stop(DAEMON)?;
     // The daemon has not deleted it if it did not run.
     skep_worker::tasks::delete_boot_file(dir);
-    progress(json, "removing containers, networks and rules");
+    ui.note("removing containers, networks and rules");
     let stopped = systemd::run(OWN_BINARY, &["shim", "--stop", "--data-dir", SYSTEM_DATA_DIR]);
     stopped.map(drop).or_else(|it| unless_forced(it.with_hint("start the engine and skep, and repeat the command")))?;
     for warning in &leftovers.remove(args.purge) {
-        warn(json, warning);
+        ui.warn(warning);
     }
-    restore_machine(record, &binary, args.purge, json)?;
+    restore_machine(record, &binary, args.purge, ui)?;
     remove_units(args.purge)?;
     if args.purge {
         for warning in &skep_node::purge(dir) {
-            warn(json, warning);
+            ui.warn(warning);
         }
         remove_options()?;
     }
@@ -130,26 +128,26 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     if standing != Standing::Alone && !has_left {
         summary.push_str("\nif `skep node ls` on a manager still lists this node, `skep node rm NODE` removes it");
     }
-    report(out, true, &summary)
+    report(ui, true, &summary)
 }
 
 /// The installed daemon, whatever `--socket` and the environment name.
-fn connect(common: &Common, flags: &Flags) -> Option<CommandContext> {
+fn connect(ui: &Ui, common: &Common, flags: &Flags) -> Option<CommandContext> {
     let common = Common {
         socket: flags.get("socket").into_iter().map(PathBuf::from).collect(),
         timeout: if common.is_limited { common.timeout } else { PATIENCE },
         stale: false,
         ..common.clone()
     };
-    CommandContext::open(&common, Output::new(Box::new(std::io::sink()), common.json)).ok()
+    CommandContext::open(&common, ui).ok()
 }
 
 /// As [`connect`], after a change of the node's role has ended. Meanwhile the daemon has no socket, no manager or no log, and would
 /// pass for stopped, cut off or alone. A node that stays that way is returned as it is.
-fn connect_settled(common: &Common, flags: &Flags) -> Result<Option<CommandContext>, Failure> {
+fn connect_settled(ui: &Ui, common: &Common, flags: &Flags) -> Result<Option<CommandContext>, Failure> {
     let deadline = monotonic() + SETTLING_PATIENCE;
     loop {
-        let mut daemon = connect(common, flags);
+        let mut daemon = connect(ui, common, flags);
         if daemon.as_mut().is_some_and(is_settled) || UnitState::of(DAEMON)?.pid.is_none() || monotonic() >= deadline {
             return Ok(daemon);
         }
@@ -263,17 +261,20 @@ fn find_leftovers(flags: &Flags) -> Result<Leftovers, Failure> {
         .map_err(|why| refusal(format!("cannot remove this node's containers: {why}"), "start the engine"))
 }
 
-fn consequences(args: &UninstallArgs, standing: Standing, volumes: &[String]) -> String {
-    let mut text = "This stops all tasks of this node, and removes its containers and skep's units.".to_owned();
-    text.push_str(match (args.purge, standing) {
-        (false, Standing::Manager) => "\nThe node becomes a worker. Its data directory and its volumes stay.",
-        (false, _) => "\nIts data directory and its volumes stay.",
-        (true, Standing::Alone) => "\nIt DELETES the swarm with its services and secrets: skep's files in ",
-        (true, _) => "\nThe node leaves the swarm. It DELETES skep's files in ",
+fn consequences(args: &UninstallArgs, standing: Standing, volumes: &[String]) -> Text {
+    let mut text = Text::from("This stops all tasks of this node, and removes its containers and skep's units.");
+    text.line(match (args.purge, standing) {
+        (false, Standing::Manager) => "The node becomes a worker. Its data directory and its volumes stay.".to_owned(),
+        (false, _) => "Its data directory and its volumes stay.".to_owned(),
+        (true, Standing::Alone) => {
+            format!("It DELETES the swarm with its services and secrets: skep's files in {SYSTEM_DATA_DIR}.")
+        }
+        (true, _) => format!("The node leaves the swarm. It DELETES skep's files in {SYSTEM_DATA_DIR}."),
     });
     if args.purge {
-        text.push_str(&format!("{SYSTEM_DATA_DIR}."));
-        text.extend(volumes.iter().map(|name| format!("\nIt DELETES the volume {}.", clean(name))));
+        for name in volumes {
+            text.line(format!("It DELETES the volume {name}."));
+        }
     }
     text
 }
@@ -285,9 +286,9 @@ fn stop(unit: units::Unit) -> Result<(), Failure> {
 /// The settings for registries are options, and so are the sources that the firewall has admitted. Both stay unless `purges`.
 ///
 /// No program is told to read its files again: an exception for links that are gone has no effect.
-fn restore_machine(mut record: Record, binary: &Path, purges: bool, json: bool) -> Result<(), Failure> {
+fn restore_machine(mut record: Record, binary: &Path, purges: bool, ui: &Ui) -> Result<(), Failure> {
     if let Some(Err(failure)) = record.firewall.as_mut().map(|opened| opened.close()) {
-        warn(json, &format!("skep's rules may stay in the firewall: {}", failure.message));
+        ui.warn(&format!("skep's rules may stay in the firewall: {}", failure.message));
     }
     exceptions::ALL.iter().try_for_each(|exception| remove(Path::new(exception.path)))?;
     record.remove_directories();
@@ -338,8 +339,8 @@ fn remove(path: &Path) -> Result<(), Failure> {
     tree::remove(path).map_err(|error| Failure::internal(format!("cannot remove {}: {error}", path.display())))
 }
 
-fn report(out: &mut Output, is_changed: bool, summary: &str) -> Ended {
-    if out.json { out.document(&json!({ "changed": is_changed })) } else { out.line(summary) }.and(DONE)
+fn report(ui: &Ui, is_changed: bool, summary: &str) -> Ended {
+    ui.report(&json!({ "changed": is_changed }), summary).and(DONE)
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -8,15 +8,16 @@ use skep_deploy::command::address;
 use skep_deploy::command::context::read_data_with_hint;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::text::{name_of, not_text};
+use skep_deploy::command::ui::Ui;
 use skep_node::Founders;
 
 /// The founders of these flags; `None` without both flags.
-pub fn from_flags(addresses: &[String], secret_file: Option<&Path>, json: bool) -> Result<Option<Founders>, Failure> {
+pub fn from_flags(addresses: &[String], secret_file: Option<&Path>, ui: &Ui) -> Result<Option<Founders>, Failure> {
     match (addresses, secret_file) {
         ([], None) => Ok(None),
         ([], Some(_)) => Err(needs_list()),
         (_, None) => Err(needs_secret()),
-        (_, Some(path)) => check(addresses, &read_secret(path)?, json).map(Some),
+        (_, Some(path)) => check(addresses, &read_secret(path)?, ui).map(Some),
     }
 }
 
@@ -29,8 +30,8 @@ pub fn needs_secret() -> Failure {
     Failure::usage("--founders needs --founder-secret-file").with_hint(SECRET_HINT)
 }
 
-pub fn check(addresses: &[String], secret: &Sensitive, json: bool) -> Result<Founders, Failure> {
-    let complete = |text: &String| address::complete("--founders", text.trim(), Some(address::DEFAULT_PORT), json);
+pub fn check(addresses: &[String], secret: &Sensitive, ui: &Ui) -> Result<Founders, Failure> {
+    let complete = |text: &String| address::complete("--founders", text.trim(), Some(address::DEFAULT_PORT), ui);
     // A script that builds the list often leaves a comma at its end.
     let addresses = match addresses {
         [others @ .., last] if last.trim().is_empty() => others,
@@ -59,11 +60,13 @@ const LONGEST_SECRET_BYTES: usize = 4096;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skep_deploy::command::ui::Form;
 
     #[test]
     fn a_list_may_end_in_a_comma() {
         let addresses = ["a:1", "b:1", ""].map(str::to_owned);
-        let founders = check(&addresses, &Sensitive(b"q3JxT0mYb7Zk1VwLp9RfAg==".to_vec()), false).unwrap();
+        let founders =
+            check(&addresses, &Sensitive(b"q3JxT0mYb7Zk1VwLp9RfAg==".to_vec()), &Ui::new(Form::Text)).unwrap();
         assert_eq!(founders.addresses(), ["a:1", "b:1"]);
     }
 

@@ -30,7 +30,7 @@ use skep_deploy::command::args::Common;
 use skep_deploy::command::context::data_dir;
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::warn;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::command::{address, unlock_key};
 use skep_node::Config;
 
@@ -38,10 +38,11 @@ use skep_node::Config;
 pub fn run(
     common: &Common,
     args: &RunArgs,
+    ui: &Ui,
     start: impl FnOnce(Config, &mut dyn FnMut(&str)) -> Result<Arc<dyn Daemon>, Failure>,
 ) -> Ended {
     logger::install(args.log.into());
-    let config = config(common, args)?;
+    let config = config(common, args, ui)?;
     forbid_core_dumps();
     let allowed = allow_open_files(OPEN_FILES);
     debug!("{allowed} files and connections may be open at a time");
@@ -258,13 +259,13 @@ fn has_terminal() -> bool {
 }
 
 /// The flags, checked.
-fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
+fn config(common: &Common, args: &RunArgs, ui: &Ui) -> Result<Config, Failure> {
     let socket = match common.socket.as_slice() {
         [] => None,
         [socket] => Some(socket.clone()),
         _ => return Err(Failure::usage("--socket is given several times")),
     };
-    let complete = |flag, text: &String, port| address::complete(flag, text, port, common.json);
+    let complete = |flag, text: &String, port| address::complete(flag, text, port, ui);
     let optional = |flag, text: &Option<String>, port| text.as_ref().map(|text| complete(flag, text, port)).transpose();
     let default_port = Some(address::DEFAULT_PORT);
     let listen = complete("--listen", &args.listen, default_port)?;
@@ -283,7 +284,7 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
     let environment = std::env::var("SKEP_TOKEN").ok();
     let token = if skep_node::is_member(&data_dir) {
         if let Some(warning) = foreign_token(args, environment, &data_dir) {
-            warn(common.json, &warning);
+            ui.warn(&warning);
         }
         None
     } else {
@@ -296,10 +297,10 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
              --join HOST:PORT",
             data_dir.display()
         );
-        warn(common.json, &warning);
+        ui.warn(&warning);
     }
     if let Some(warning) = ignored_profile(args.profile.into(), join.is_some(), &data_dir) {
-        warn(common.json, warning);
+        ui.warn(warning);
     }
     if let (Some(advertised), Some(join), false) = (&advertised, &join, skep_node::is_member(&data_dir)) {
         advertise::check_reachable(advertised, join, advertise::interfaces)?;
@@ -308,7 +309,7 @@ fn config(common: &Common, args: &RunArgs) -> Result<Config, Failure> {
     let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
         Some(first) => {
             let join = skep_node::joined_through(&data_dir);
-            advertise::later_candidates(monotonic() + NETWORK_PATIENCE, first, &listen, join.as_deref())
+            advertise::later_candidates(ui, monotonic() + NETWORK_PATIENCE, first, &listen, join.as_deref())
         }
         None if !args.founders.is_empty() => Vec::new(),
         // A member has had another address, which may not be that of a route.

@@ -8,6 +8,7 @@ use std::sync::{Condvar, Mutex};
 use clap::Parser;
 
 use super::*;
+use skep_deploy::command::ui::Ui;
 
 /// The command line of `skep run`.
 #[derive(Parser)]
@@ -149,7 +150,7 @@ fn a_daemon_that_does_not_stop_is_left_behind_at_the_limit() {
 fn parsed(flags: &[&str]) -> Result<Config, Failure> {
     let cli = Line::try_parse_from(["run"].iter().chain(flags)).unwrap();
     let args = &cli.args;
-    config(&cli.common, args)
+    config(&cli.common, args, &Ui::new(cli.common.form()))
 }
 
 #[test]

@@ -2,26 +2,30 @@
 
 use std::net::Ipv6Addr;
 
-use super::escape::clean;
 use super::exit::Failure;
-use super::output::warn;
+use super::ui::Ui;
 
 /// The port of a manager whose address names none.
 pub const DEFAULT_PORT: u16 = 4242;
 
 /// The value of `flag` as `HOST:PORT`. Without a `default_port` it must have a port. A URL loses its scheme, with a warning.
-pub fn complete(flag: &str, text: &str, default_port: Option<u16>, json: bool) -> Result<String, Failure> {
+pub fn complete(flag: &str, text: &str, default_port: Option<u16>, ui: &Ui) -> Result<String, Failure> {
     let url = text.split_once("://").map(|(_, rest)| rest.trim_end_matches('/'));
-    let bare = url.unwrap_or(text);
+    let address = with_port(flag, url.unwrap_or(text), default_port)?;
+    if url.is_some() {
+        ui.warn(&format!("{flag} takes HOST:PORT and not a URL: using {address}"));
+    }
+    Ok(address)
+}
+
+/// Like [`complete`], for text that is no URL.
+pub fn with_port(flag: &str, bare: &str, default_port: Option<u16>) -> Result<String, Failure> {
     let address = match default_port {
         Some(port) if bare.parse::<Ipv6Addr>().is_ok() => format!("[{bare}]:{port}"),
         Some(port) if is_host(bare) => format!("{bare}:{port}"),
         _ => bare.to_owned(),
     };
     check(flag, &address)?;
-    if url.is_some() {
-        warn(json, &format!("{flag} takes HOST:PORT and not a URL: using {}", clean(&address)));
-    }
     Ok(address)
 }
 
@@ -38,8 +42,8 @@ pub fn check(flag: &str, address: &str) -> Result<(), Failure> {
 }
 
 /// The `--advertise` of a command that has no `--listen`.
-pub fn advertised(text: Option<&str>, json: bool) -> Result<Option<String>, Failure> {
-    text.map(|text| complete("--advertise", text, Some(DEFAULT_PORT), json)).transpose()
+pub fn advertised(text: Option<&str>, ui: &Ui) -> Result<Option<String>, Failure> {
+    text.map(|text| complete("--advertise", text, Some(DEFAULT_PORT), ui)).transpose()
 }
 
 /// The port of `HOST:PORT`.
@@ -61,6 +65,7 @@ fn is_host(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::ui::Form;
 
     #[test]
     fn an_address_gets_the_default_port_and_loses_a_scheme() {
@@ -76,9 +81,13 @@ mod tests {
             ("m1:", None),
             ("", None),
         ] {
-            assert_eq!(complete("--join", text, Some(DEFAULT_PORT), false).ok().as_deref(), expected, "{text}");
+            assert_eq!(
+                complete("--join", text, Some(DEFAULT_PORT), &Ui::new(Form::Text)).ok().as_deref(),
+                expected,
+                "{text}"
+            );
         }
-        assert!(complete("--http", "10.0.0.7", None, false).is_err());
+        assert!(complete("--http", "10.0.0.7", None, &Ui::new(Form::Text)).is_err());
     }
 
     #[test]

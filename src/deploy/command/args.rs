@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use super::firewall::LocalFirewall;
 use super::format::FormatArg;
 use super::parse;
+use super::ui::Form;
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Revision, Role};
 use skep_transport::client::WriteId;
@@ -66,6 +67,13 @@ pub struct Common {
     /// This machine's firewall. `None` where no code for it is at hand.
     #[arg(skip)]
     pub firewall: Option<&'static dyn LocalFirewall>,
+}
+
+impl Common {
+    /// Returns the form in which the command prints its results.
+    pub const fn form(&self) -> Form {
+        if self.json { Form::Json } else { Form::Text }
+    }
 }
 
 /// The value may be a context's line, with its key.

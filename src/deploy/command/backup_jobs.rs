@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::context::CommandContext;
 use super::exit::Failure;
-use super::output::warn;
+use super::ui::Ui;
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Node, NodeState};
@@ -25,7 +25,7 @@ pub struct Runner {
     pub hostname: String,
     dialer: Dialer,
     timeout: Duration,
-    is_json: bool,
+    ui: Ui,
 }
 
 /// A job that a node has accepted. The job ends when the last clone is dropped.
@@ -37,7 +37,7 @@ pub struct OpenJob {
 impl Runner {
     pub fn new(context: &CommandContext, id: NodeId, hostname: &str) -> Self {
         let dialer = context.client.dialer();
-        Self { id, hostname: hostname.to_owned(), dialer, timeout: context.timeout, is_json: context.out.json }
+        Self { id, hostname: hostname.to_owned(), dialer, timeout: context.timeout, ui: context.ui.clone() }
     }
 
     /// Sends a job to the node, and waits until the node has accepted it. If `access` is `None`, the manager adds it
@@ -58,7 +58,7 @@ impl Runner {
 
     /// Returns the good copies of a part, oldest first.
     pub fn list(&self, part: &Part, access: Option<Access>) -> Result<Vec<GoodCopy>, Fault> {
-        self.open(Job::List { part: part.clone() }, access).map_err(not_accepted)?.copies(self.is_json)
+        self.open(Job::List { part: part.clone() }, access).map_err(not_accepted)?.copies(&self.ui)
     }
 }
 
@@ -84,7 +84,7 @@ impl OpenJob {
     }
 
     /// Receives the answer to `Job::List`. A repository that does not exist has no copies.
-    fn copies(&self, is_json: bool) -> Result<Vec<GoodCopy>, Fault> {
+    fn copies(&self, ui: &Ui) -> Result<Vec<GoodCopy>, Fault> {
         let mut json = Vec::new();
         let malformed = || interrupted(unexpected());
         loop {
@@ -94,7 +94,7 @@ impl OpenJob {
                 Message::Json(event) => match serde_json::from_slice(event.as_bytes()).map_err(|_| malformed())? {
                     Event::Ended(Ok(outcome)) => {
                         if let Outcome::ListedInPart(gap) = outcome {
-                            warn(is_json, &format!("some backups may be missing from the list: {}", gap.message));
+                            ui.warn(&format!("some backups may be missing from the list: {}", gap.message));
                         }
                         return serde_json::from_slice(&json).map_err(|_| malformed());
                     }
@@ -115,7 +115,7 @@ pub fn list_copies(context: &mut CommandContext, part: &Part) -> Result<Vec<Good
     let mut unreachable = 0;
     for node in nodes(context)?.iter().filter(|node| can_be_asked(node)) {
         let runner = Runner::new(context, node.id, &node.description.hostname);
-        let fault = match runner.open(Job::List { part: part.clone() }, None).map(|job| job.copies(runner.is_json)) {
+        let fault = match runner.open(Job::List { part: part.clone() }, None).map(|job| job.copies(&runner.ui)) {
             Ok(Ok(copies)) => return Ok(copies),
             Ok(Err(fault)) => fault,
             Err(status) if status.code == Code::PermissionDenied => return Err(status.into()),

@@ -8,9 +8,8 @@ use std::time::Duration;
 use super::args::{Common, WriteArgs};
 use super::exit::Failure;
 use super::firewall::LocalFirewall;
-use super::heartbeat::{self, Pause};
-use super::output::{Output, warn};
 use super::remote;
+use super::ui::{Text, Ui};
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Admin, Answer, Call, QueryKind, RaftState, StatusReport, Write};
 use skep_base::types::workload::backup::Standby;
@@ -22,7 +21,7 @@ use skep_transport::client::{Client, ClientError, SshTarget, Written};
 /// One command's dealings with a manager.
 pub struct CommandContext {
     pub client: Client,
-    pub out: Output,
+    pub ui: Ui,
     pub stale: bool,
     pub timeout: Duration,
     /// Whether `timeout` was given, and holds for the whole command.
@@ -47,14 +46,14 @@ impl CommandContext {
 
     /// Connects to the control socket that the flags name, or to a manager of the context. With `--stale`, it warns
     /// if that manager has no leader, because the output of any command could then pass for the present state.
-    pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
+    pub fn open(common: &Common, ui: &Ui) -> Result<Self, Failure> {
         let selected = remote::select(common)?;
         let socket = if selected.is_some() { PathBuf::new() } else { socket_of(common)? };
         let uses_ssh = selected.as_ref().map_or(SshTarget::parse(&socket).is_some(), |it| it.context.user.is_none());
         // ssh may ask for a passphrase.
-        let _pause = (uses_ssh && heartbeat::can_redraw()).then(Pause::begin);
+        let _pause = (uses_ssh && ui.can_redraw()).then(|| ui.pause());
         let client = match (&selected, SshTarget::parse(&socket)) {
-            (Some(selected), _) => selected.connect(common, out.json)?,
+            (Some(selected), _) => selected.connect(common, ui)?,
             (None, Some(target)) => {
                 Client::ssh(target.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?, common.timeout)?
             }
@@ -64,7 +63,7 @@ impl CommandContext {
         };
         let mut context = Self {
             client,
-            out,
+            ui: ui.clone(),
             stale: common.stale,
             timeout: common.timeout,
             is_limited: common.is_limited,
@@ -78,11 +77,11 @@ impl CommandContext {
         {
             context.stale = true;
             let what = if status.role == RaftState::Worker { "is a worker" } else { "has no majority" };
-            warn(context.out.json, &format!("this node {what}, so it answers only for its own tasks and volumes"));
+            context.ui.warn(&format!("this node {what}, so it answers only for its own tasks and volumes"));
         } else if context.manager_without_leader().is_some() {
             let text = "this manager has no leader, so other nodes and their tasks, sites and data are shown in their \
                         last known state";
-            warn(context.out.json, text);
+            context.ui.warn(text);
         }
         Ok(context)
     }
@@ -130,6 +129,15 @@ impl CommandContext {
         remote::Context::from_line(line.trim()).is_ok_and(|local| local.swarm == selected.context.swarm)
     }
 
+    /// Asks before a change that only an admin may make. Another user is not asked: the manager refuses the change, and
+    /// has the attempt in its audit log. A deployer with patterns is asked, because it may delete the volumes of its previews.
+    pub fn confirm_as_admin(&mut self, question: impl Into<Text>, is_assumed: bool) -> Result<(), Failure> {
+        if is_assumed || self.client.restricted_user(self.timeout)?.is_some_and(|user| user.stack_patterns.is_empty()) {
+            return Ok(());
+        }
+        self.ui.confirm(question, false)
+    }
+
     /// A read, linearizable unless `--stale`.
     pub fn query(&mut self, what: QueryKind) -> Result<Answer, Failure> {
         Ok(self.client.query(what, self.stale, self.timeout)?)
@@ -139,7 +147,7 @@ impl CommandContext {
     pub fn warn_of_standby(&mut self) {
         let read = self.client.record::<Standby>(Standby::KEY, self.stale, self.timeout);
         if read.is_ok_and(|found| found.is_some_and(|standby| !standby.value.is_drill)) {
-            warn(self.out.json, standby::NOTICE);
+            self.ui.warn(standby::NOTICE);
         }
     }
 

@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-use super::escape::clean;
 use super::exit::{Exit, Failure};
+use super::ui::Text;
 use skep_base::types::{Code, ObjectId};
 use skep_transport::client::ClientError;
 
@@ -53,7 +53,10 @@ impl CommandError {
             Self::Failure(failure) => return failure.text(),
             Self::ServiceFailed(failure) => failure,
         };
-        format!("skep: {}\n{}hint: {}\n", clean(&failure.message()), failure.last_output(), clean(&failure.hint()))
+        let mut text = Text::of([format!("skep: {}", failure.message())]);
+        text.append(&failure.last_output());
+        text.line(format!("hint: {}", failure.hint()));
+        text.to_string()
     }
 
     /// Describes the error in one clause.
@@ -103,15 +106,14 @@ impl CommandError {
 }
 
 impl ServiceFailure {
-    /// Returns the last lines of the failed task under a heading, or an empty string if the task printed nothing.
-    pub fn last_output(&self) -> String {
-        let Some(task) = self.task else { return String::new() };
-        if self.log.is_empty() {
-            return String::new();
-        }
-        let mut text = format!("last output of task {task}:\n");
-        for line in &self.log {
-            text += &format!("  | {line}\n");
+    /// Returns the last lines of the failed task under a heading, or nothing if the task printed nothing.
+    pub fn last_output(&self) -> Text {
+        let mut text = Text::new();
+        if let Some(task) = self.task
+            && !self.log.is_empty()
+        {
+            text.line(format!("last output of task {task}:"));
+            text.quote(&self.log);
         }
         text
     }
@@ -132,7 +134,7 @@ impl ServiceFailure {
 
 /// Returns a function that puts `cannot ACTION NAME` before an error, for use with `map_err`.
 pub fn cannot<E: Into<Failure>>(action: &str, name: &str) -> impl FnOnce(E) -> Failure {
-    move |error| error.into().while_attempting(|| format!("cannot {action} {}", clean(name)))
+    move |error| error.into().while_attempting(|| format!("cannot {action} {name}"))
 }
 
 /// Converts the error of a command that can safely be run again, because a second run does only what is left. Such a

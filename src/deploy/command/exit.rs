@@ -144,14 +144,14 @@ impl Failure {
         self
     }
 
-    /// For people: one line, and one with the hint.
+    /// For people: one line, and one with the hint. Names and answers in them cannot act on a terminal.
     pub fn text(&self) -> String {
         let mut text = String::from("skep: ");
         if !self.attempted.is_empty() {
-            text.push_str(&self.attempted);
+            text.push_str(&clean(&self.attempted));
             text.push_str(": ");
         }
-        // Whoever answers at an address has a say in it.
+
         text.push_str(&clean(&self.message));
         text.push('\n');
         if !self.hint.is_empty() {

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use super::args::WriteArgs;
 use super::context::CommandContext;
-use super::escape::clean;
-use super::output::warn;
 use skep_base::types::Kind;
 use skep_base::types::api::{Answer, QueryKind};
 
@@ -34,7 +32,7 @@ pub fn keys_to_remove(
     let warns = labels.is_some() && args.change_id.is_none();
     let labels = labels.unwrap_or_default();
     for flag in flags.iter().filter(|flag| warns && !labels.contains_key(key(flag, &labels))) {
-        warn(context.out.json, &clean(&format!("--label-rm {flag}: {kind} {object} has no such label")));
+        context.ui.warn(&format!("--label-rm {flag}: {kind} {object} has no such label"));
     }
     flags.iter().map(|flag| key(flag, &labels).to_owned()).collect()
 }

@@ -2,7 +2,6 @@
 //! `skep uninstall --purge`.
 
 use super::context::CommandContext;
-use super::escape::clean;
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::workload::volumes::paths::quoted;
 
@@ -19,14 +18,14 @@ pub fn find(context: &mut CommandContext, is_manager: bool) -> Option<Vec<Volume
 /// Lists the volumes for a message, each with the services that use it.
 pub fn describe(volumes: &[VolumeSummary]) -> String {
     let named = |volume: &VolumeSummary| format!("{} (used by {})", volume.claim.name, volume.services.join(", "));
-    clean(&volumes.iter().map(named).collect::<Vec<_>>().join(", "))
+    volumes.iter().map(named).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the hint that says how to move the volumes to another node first.
 pub fn advice(volumes: &[VolumeSummary]) -> String {
     let command = |volume: &VolumeSummary| format!("`skep volume move {} NODE`", quoted(&volume.claim.name));
     let commands: Vec<String> = volumes.iter().map(command).collect();
-    format!("first run {} on a manager", clean(&commands.join(" and ")))
+    format!("first run {} on a manager", commands.join(" and "))
 }
 
 /// The hint for data on a machine that is no longer a node.

@@ -10,8 +10,7 @@
 //! | `error` | the error of a command that waits for services, and what was attempted |
 //! | `sudo` | files and hints for the person who has called sudo |
 //! | `firewall` | what a command knows of its machine's firewall |
-//! | `heartbeat` | says what a silent command is doing |
-//! | `output` | tables, trees and JSON |
+//! | `ui` | results, warnings, hints and questions |
 //! | `progress` | the progress of a wait, on standard error |
 //! | `tasks` | the order of tasks, and their last output |
 //! | `parse` | sizes, durations, filters and ids |
@@ -26,7 +25,6 @@
 //! | `text` | text files as people save them |
 //! | `environment` | `--env` and `--env-file` |
 //! | `address` | addresses as people type them |
-//! | `question` | confirmations |
 //! | `protections` | the one question about what a change takes away |
 //! | `passphrase` | reads the passphrase of a backup |
 //! | `unlock_key` | reads the unlock key |
@@ -51,13 +49,11 @@ pub mod escape;
 pub mod exit;
 pub mod firewall;
 pub mod format;
-pub mod heartbeat;
 pub mod journal;
 pub mod labels;
 pub mod live_data;
 pub mod nodes;
 pub mod objects;
-pub mod output;
 pub mod outside;
 pub mod parse;
 pub mod passphrase;
@@ -66,7 +62,6 @@ pub mod placement;
 pub mod port_warnings;
 pub mod progress;
 pub mod protections;
-pub mod question;
 pub mod remote;
 pub mod sealing;
 pub mod several;
@@ -75,4 +70,5 @@ pub mod sudo;
 pub mod tasks;
 pub mod terminal;
 pub mod text;
+pub mod ui;
 pub mod unlock_key;

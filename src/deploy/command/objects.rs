@@ -239,6 +239,16 @@ fn text_or_size(bytes: &[u8]) -> String {
 /// The length of a shortened id, as in Docker.
 pub const SHORT_ID: usize = 12;
 
+/// Milliseconds to the microsecond; `None` for what was not measured.
+pub fn micros(us: u64) -> Option<String> {
+    (us > 0).then(|| format!("{}.{:03} ms", us / 1000, us % 1000))
+}
+
+/// The text of a JSON string.
+pub fn word(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

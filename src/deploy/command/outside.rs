@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use super::context::CommandContext;
-use super::output::warn;
+use super::ui::Ui;
 use skep_base::sys::error::describe;
 use skep_base::sys::lookup;
 use skep_base::types::api::Filter;
@@ -42,8 +42,8 @@ impl Unreached {
         }
     }
 
-    pub fn warn(&self, json: bool) {
-        warn(json, &format!("{}; {}", self.text(), self.hint()));
+    pub fn warn(&self, ui: &Ui) {
+        ui.warn(&format!("{}; {}", self.text(), self.hint()));
     }
 }
 

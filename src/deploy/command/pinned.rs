@@ -2,7 +2,6 @@
 
 use super::backup_jobs;
 use super::context::CommandContext;
-use super::output::warn;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Node, NodeState};
@@ -19,10 +18,9 @@ pub fn report(context: &mut CommandContext, concerns: impl Fn(&VolumeSummary) ->
         let services = volume.services.join(", ");
         let claim = &volume.claim;
         let way_out = way_out(context, claim).unwrap_or_default();
-        warn(
-            context.out.json,
-            &format!("{services}: volume {} is pinned to {}, so {text}{way_out}", claim.name, claim.hostname),
-        );
+        context
+            .ui
+            .warn(&format!("{services}: volume {} is pinned to {}, so {text}{way_out}", claim.name, claim.hostname));
     }
 }
 

@@ -10,8 +10,6 @@ use super::context::OPTIONS_FILE;
 use super::firewall::{Firewall, LocalFirewall, has_manual_vrrp_rule};
 use super::sudo::as_root;
 use crate::command::context::CommandContext;
-use crate::command::escape::clean;
-use crate::command::output::warn;
 use skep_base::types::labels::FIREWALL;
 use skep_base::types::object::{Protocol, PublishMode, ServiceSpec};
 use skep_base::types::workload::host_ports::{self, HostPort, Port, Reach};
@@ -56,7 +54,7 @@ pub fn warn_of_ports(context: &CommandContext, services: &[(&ServiceSpec, PortCh
         lines.extend(local.skipped_rule().map(|what| format!("{what}; {SKIPPED_RULE_REMEDY}")));
     }
     for line in lines {
-        warn(context.out.json, &clean(&line));
+        context.ui.warn(&line);
     }
 }
 
@@ -74,7 +72,7 @@ pub fn warn_of_closed_entry(context: &CommandContext, has_floating_ip: bool) {
         false => "add one on each entry node with that firewall".to_owned(),
     };
     if !closed.is_empty() {
-        warn(context.out.json, &format!("{firewall} has no rule for {}; {remedy}", closed.join(", ")));
+        context.ui.warn(&format!("{firewall} has no rule for {}; {remedy}", closed.join(", ")));
     }
 }
 

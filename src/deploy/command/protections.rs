@@ -3,13 +3,10 @@
 //! A script must confirm a risk to data as a person does. Of some other changes, such as dropping a host, it is only
 //! warned, unless an admin has protected the stack. [`who_confirms`] has the rule for each kind of loss.
 
-use std::io::{IsTerminal as _, stderr, stdin};
-
 use super::context::CommandContext;
 use super::error::cannot;
 use super::exit::Failure;
-use super::output::warn;
-use super::question::ask;
+use super::ui::Ui;
 use crate::stack::{Loss, LossKind, NAMESPACE_LABEL, name_list};
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::workload::one_off::is_run_only;
@@ -56,13 +53,13 @@ pub fn is_protected(context: &mut CommandContext, stack: &str) -> Result<bool, C
 }
 
 /// Asks before a command does `verb` to services of the `protected` stacks. A tool of `skep service run` is exempt.
-pub fn confirm_services(json: bool, verb: &str, services: &[ServiceSpec], protected: &[String]) -> Result<(), Failure> {
+pub fn confirm_services(ui: &Ui, verb: &str, services: &[ServiceSpec], protected: &[String]) -> Result<(), Failure> {
     for stack in protected {
         let is_guarded =
             |spec: &&ServiceSpec| spec.annotations.labels.get(NAMESPACE_LABEL) == Some(stack) && !is_run_only(spec);
         let names = name_list(services.iter().filter(is_guarded).map(|spec| &spec.annotations.name));
         let question = format!("The stack {stack} is protected. Do you want to {verb} {names}?");
-        if !names.is_empty() && ask(&question, false, json, stdin().lock()).is_err() {
+        if !names.is_empty() && ui.confirm(&question, false).is_err() {
             let why = format!("the stack {stack} is protected, and this was not confirmed");
             let refusal = Failure::refused(Code::FailedPrecondition, why);
             return Err(cannot(verb, &names)(refusal.with_hint("if you mean this stack, add --yes")));
@@ -72,20 +69,20 @@ pub fn confirm_services(json: bool, verb: &str, services: &[ServiceSpec], protec
 }
 
 /// Warns of the losses, and returns whether the command may go on. `question` is put to a person.
-pub fn confirm_losses(json: bool, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
-    let is_person = !json && stdin().is_terminal() && stderr().is_terminal();
+pub fn confirm_losses(ui: &Ui, losses: &[Loss], question: &str, consent: Consent<'_>) -> Result<(), Status> {
+    let is_person = ui.has_person();
     let to_confirm: Vec<&Loss> = losses.iter().filter(|loss| needs_answer(loss.kind, consent)).collect();
     let Some(first) = to_confirm.first() else {
-        warn_of(json, losses, matches!(consent, Consent::Missing { .. }));
+        warn_of(ui, losses, matches!(consent, Consent::Missing { .. }));
         return Ok(());
     };
 
     // Released scripts may pipe `yes` to the question about data. No other question reads a script's input.
     if is_person || to_confirm.iter().all(|loss| loss.kind == LossKind::Data) {
-        warn_of(json, losses, false);
+        warn_of(ui, losses, false);
         let leaves_data = losses.iter().any(|loss| loss.kind == LossKind::Data);
         let note = if leaves_data { "No data is copied, and no pinned data is deleted. " } else { "" };
-        if ask(&format!("{note}{question}"), false, json, stdin().lock()).is_ok() {
+        if ui.confirm(format!("{note}{question}"), false).is_ok() {
             return Ok(());
         }
     }
@@ -127,18 +124,18 @@ const fn needs_answer(kind: LossKind, consent: Consent<'_>) -> bool {
 }
 
 /// Prints a warning for each loss. The losses that only a protected stack asks about share one warning.
-fn warn_of(json: bool, losses: &[Loss], suggests_protection: bool) {
+fn warn_of(ui: &Ui, losses: &[Loss], suggests_protection: bool) {
     let mut settings = Vec::new();
     for loss in losses {
         match loss.kind {
             LossKind::Setting => settings.push(loss),
-            LossKind::Protection => warn(json, &format!("with this change, {}", loss.text)),
-            _ => warn(json, &loss.text),
+            LossKind::Protection => ui.warn(&format!("with this change, {}", loss.text)),
+            _ => ui.warn(&loss.text),
         }
     }
     if !settings.is_empty() {
         let advice = if suggests_protection { "; after `skep stack protect`, such a deploy asks first" } else { "" };
-        warn(json, &format!("{}{advice}", describe(settings.into_iter())));
+        ui.warn(&format!("{}{advice}", describe(settings.into_iter())));
     }
 }
 

@@ -4,20 +4,16 @@ use serde_json::{Value, json};
 
 use super::args::WriteArgs;
 use super::context::CommandContext;
-use super::escape::clean;
 use super::exit::{DONE, Ended, Failure};
-use super::output::{tell, tree, warn};
+use super::ui::{Text, Ui};
 use skep_base::types::api::Write;
 use skep_transport::client::Written;
 
 /// Prints all reasons against a command but the last, which ends the command.
-pub fn refuse(mut problems: Vec<Failure>, json: bool) -> Failure {
+pub fn refuse(mut problems: Vec<Failure>, ui: &Ui) -> Failure {
     let mut last = problems.pop().expect("a refusal has a reason");
     for problem in problems {
-        match json {
-            true => warn(json, problem.json()["message"].as_str().unwrap_or_default()),
-            false => tell(problem.text().trim_end()),
-        }
+        ui.notify(&json!({ "warning": problem.json()["message"] }), Text::block(&problem.text()));
     }
     last.message.push_str("; nothing was changed");
     last
@@ -30,11 +26,8 @@ pub fn show(
     read: impl Fn(&mut CommandContext, &str) -> Result<Value, Failure>,
 ) -> Ended {
     let documents = names.iter().map(|name| read(context, name)).collect::<Result<Vec<_>, _>>()?;
-    match context.out.json {
-        true => context.out.document(&one_or_array(documents, names))?,
-        false => context.out.text(&documents.iter().map(tree).collect::<Vec<_>>().join("\n"))?,
-    };
-    context.out.flush()?;
+    let text = Text::sections(documents.iter().map(Text::tree));
+    context.ui.report(&one_or_array(documents, names), text)?;
     DONE
 }
 
@@ -69,26 +62,24 @@ fn send_each(context: &mut CommandContext, names: &[String], args: &WriteArgs, a
     }
     let mut rows = Vec::new();
     let done = names.iter().enumerate().try_for_each(|(place, name)| {
-        let written = send(context, name).map_err(|failure| {
-            at_name(failure, names, place).while_attempting(|| format!("cannot {action} {}", clean(name)))
-        })?;
+        let written = send(context, name)
+            .map_err(|failure| at_name(failure, names, place).while_attempting(|| format!("cannot {action} {name}")))?;
         let Some(written) = written else { return Ok(()) };
         rows.push(json!({ "id": written.id, "version": written.revision }));
-        if context.out.json { Ok(()) } else { context.out.line(&written.id.to_string()).map(drop) }
+        context.ui.print(written.id.to_string())
     });
-    if context.out.json && !rows.is_empty() {
-        context.out.document(&one_or_array(rows, names))?;
+    if !rows.is_empty() {
+        context.ui.print_json(&one_or_array(rows, names))?;
     }
-    context.out.flush()?;
     done.and(DONE)
 }
 
 /// Adds to the failure of `names[place]` which names were not tried.
 pub fn at_name(mut failure: Failure, names: &[String], place: usize) -> Failure {
     if names.len() > 1 {
-        failure = failure.of_part(&format!("the same command for {} alone", clean(&names[place])));
+        failure = failure.of_part(&format!("the same command for {} alone", names[place]));
     }
-    let left: Vec<_> = names[place + 1..].iter().map(|name| clean(name)).collect();
+    let left = &names[place + 1..];
     if !left.is_empty() {
         failure.message += &format!("; not attempted: {}", left.join(" "));
     }

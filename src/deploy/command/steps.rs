@@ -7,11 +7,10 @@ use serde_json::{Value, json};
 
 use super::args::{LsArgs, RmArgs, WriteArgs};
 use super::context::{CommandContext, unexpected};
-use super::escape::clean;
 use super::exit::{DONE, Ended, Failure};
 use super::format::rows;
 use super::nodes::member_reports;
-use super::output::{Written, warn};
+use super::ui::Text;
 use super::{objects, parse, several};
 use skep_base::sys::order::Order as _;
 use skep_base::sys::time::wall_ms;
@@ -33,7 +32,7 @@ fn list_as<T>(
 ) -> Result<Vec<T>, Failure> {
     let filter = parse::filters(&args.filter)?;
     if kind != Kind::Resource && !filter.kinds.is_empty() {
-        warn(context.out.json, "--filter kind= is only for resources");
+        context.ui.warn("--filter kind= is only for resources");
     }
     let dated = |object: Object, size| (object.meta().created_at, take(object, size));
     let listed = if kind == Kind::Config {
@@ -56,19 +55,19 @@ pub fn ls(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Ended {
             Kind::Config => &rows::CONFIG,
             _ => {
                 let rows = list_as(context, kind, args, listed_row)?;
-                return format.print_own(&mut context.out, objects::columns(kind), &rows);
+                return format.print_own(&context.ui, objects::columns(kind), &rows);
             }
         };
         let mut rows = list_as(context, kind, args, |object, _| rows::data(&object, wall_ms()))?;
         rows.order_by(|a, b| a.fields["Name"].as_str().cmp(&b.fields["Name"].as_str()));
-        return format.print(&mut context.out, fields, rows);
+        return format.print(&context.ui, fields, rows);
     }
-    if args.quiet && !context.out.json {
+    if context.ui.is_brief(args.quiet) {
         let listed = list_as(context, kind, args, |object, _| object.id())?;
         return ids(context, listed);
     }
     let rows: Vec<Value> = list_as(context, kind, args, listed_row)?;
-    context.out.rows(objects::columns(kind), &rows)?;
+    context.ui.rows(objects::columns(kind), &rows)?;
     DONE
 }
 
@@ -82,11 +81,7 @@ fn listed_row(object: Object, size: Option<u64>) -> Value {
 }
 
 pub fn ids(context: &mut CommandContext, ids: impl IntoIterator<Item = ObjectId>) -> Ended {
-    for id in ids {
-        if let Written::Closed = context.out.line(&id.to_string())? {
-            break;
-        }
-    }
+    context.ui.print(Text::of(ids.into_iter().map(|id| id.to_string())))?;
     DONE
 }
 
@@ -97,7 +92,7 @@ pub fn inspect(context: &mut CommandContext, kind: Kind, names: &[String]) -> En
 pub fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Result<Value, Failure> {
     let answer = context
         .query(QueryKind::Inspect(kind, object.to_owned()))
-        .map_err(|failure| failure.while_attempting(|| format!("cannot show {kind} {}", clean(object))))?;
+        .map_err(|failure| failure.while_attempting(|| format!("cannot show {kind} {object}")))?;
     let Answer::Object(mut object) = answer else { return Err(unexpected()) };
     let mut phase = None;
     if let Object::Node(node) = &mut *object {
@@ -105,8 +100,8 @@ pub fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Resul
         phase = Some(objects::phase(node, &members));
         node.status.state = objects::shown_state(node, &members);
     }
-    let mut document =
-        if context.out.json { objects::document(&object) } else { objects::document_for_people(&object) };
+    let describe = context.ui.pick::<fn(&Object) -> Value>(objects::document, objects::document_for_people);
+    let mut document = describe(&object);
     if let Some(phase) = phase {
         document["phase"] = phase.into();
     }
@@ -137,10 +132,7 @@ pub fn write_and_show(
 }
 
 pub fn show_written(context: &mut CommandContext, written: client::Written) -> Ended {
-    match context.out.json {
-        true => context.out.document(&json!({ "id": written.id, "version": written.revision }))?,
-        false => context.out.line(&written.id.to_string())?,
-    };
+    context.ui.report(&json!({ "id": written.id, "version": written.revision }), written.id.to_string())?;
     DONE
 }
 

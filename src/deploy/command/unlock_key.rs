@@ -1,7 +1,7 @@
 //! Reads the unlock key: from a file, a descriptor, a credential of the service manager, or a terminal.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read, Write as _};
+use std::io::{self, IsTerminal as _, Read};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 
 use super::exit::Failure;
 use super::text::open_descriptor;
+use super::ui::{Text, Ui};
 use skep_base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
 use skep_base::types::Code;
 
@@ -48,30 +49,29 @@ pub fn given(args: &UnlockArgs) -> Result<Option<UnlockKey>, Failure> {
 }
 
 /// The key on standard input, or what a person types there unseen.
-pub fn ask() -> Result<UnlockKey, Failure> {
+pub fn ask(ui: &Ui) -> Result<UnlockKey, Failure> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return read(&mut stdin.lock(), "standard input");
     }
-    parse(&read_unseen("unlock key", MAX_BYTES)?, "what was typed")
+    parse(&read_unseen(ui, "unlock key", MAX_BYTES)?, "what was typed")
 }
 
 /// At most `limit` bytes of standard input. On a terminal it asks for `what`, and reads one line without showing it.
-pub fn read_unseen(what: &str, limit: usize) -> Result<Zeroizing<Vec<u8>>, Failure> {
+pub fn read_unseen(ui: &Ui, what: &str, limit: usize) -> Result<Zeroizing<Vec<u8>>, Failure> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         let mut text = Zeroizing::new(Vec::with_capacity(limit + 1));
         let read = stdin.lock().take(limit as u64).read_to_end(&mut text);
         return read.map(|_| text).map_err(|error| Failure::internal(format!("cannot read standard input: {error}")));
     }
-    let _ = write!(io::stderr(), "{}{}: ", what[..1].to_uppercase(), &what[1..]);
-    let _ = io::stderr().flush();
+    ui.prompt(&format!("{}{}: ", what[..1].to_uppercase(), &what[1..]));
     let typed = {
         let _quiet = Quiet::begin(&stdin)
             .map_err(|error| Failure::internal(format!("cannot turn off the terminal's echo: {error}")))?;
         type_line(&mut stdin.lock(), limit)
     };
-    let _ = writeln!(io::stderr());
+    ui.tell(Text::of([""]));
     typed.ok_or_else(|| Failure::refused(Code::FailedPrecondition, format!("no {what} was typed")))
 }
 
@@ -145,11 +145,11 @@ fn parse(text: &[u8], shown: &str) -> Result<UnlockKey, Failure> {
 }
 
 /// The key for `skep unlock`.
-pub fn key_to_unlock_with(args: &UnlockArgs) -> Result<UnlockKey, Failure> {
+pub fn key_to_unlock_with(ui: &Ui, args: &UnlockArgs) -> Result<UnlockKey, Failure> {
     let attempted = || "cannot unlock this manager".to_owned();
     let key = match given(args) {
         Ok(Some(key)) => Ok(key),
-        Ok(None) => ask(),
+        Ok(None) => ask(ui),
         Err(failure) => Err(failure),
     };
     key.map_err(|failure| failure.while_attempting(attempted))

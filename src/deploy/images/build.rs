@@ -9,9 +9,8 @@ use super::push::{PushedName, Pusher};
 use crate::command::context::CommandContext;
 use crate::command::error::cannot;
 use crate::command::exit::Failure;
-use crate::command::heartbeat;
-use crate::command::output::{tell, tell_json, warn};
 use crate::command::progress::Board;
+use crate::command::ui::{Text, Ui};
 use crate::queries::{read_history, services_of, swarm};
 use crate::stack::images::{Declared, image_of};
 use crate::stack::{BuildSecret, BuiltImage, Stack};
@@ -51,9 +50,9 @@ impl Provided {
     }
 
     /// Waits until the engine is ready for the next deploy. Call this after a deploy has succeeded.
-    pub fn finish(self) {
+    pub fn finish(self, ui: &Ui) {
         if let Some(builder) = self.busy_builder {
-            heartbeat::set_activity("deployed; Docker compresses the new layers to speed up the next deploy");
+            ui.set_activity("deployed; Docker compresses the new layers to speed up the next deploy");
             builder.priming.wait();
         }
     }
@@ -97,7 +96,7 @@ fn build_and_push(
         return Ok(Provided::new(Vec::new(), None));
     }
     choose_platforms(context, stack, &mut groups)?;
-    let builder = build_all(&mut groups, &stack.name, options, board, context.out.json)?;
+    let builder = build_all(&mut groups, &stack.name, options, board, &context.ui)?;
 
     let mut rows = Vec::new();
     for group in &groups {
@@ -137,20 +136,20 @@ fn build_all(
     stack: &str,
     options: &BuildOptions,
     board: &mut Board,
-    json: bool,
+    ui: &Ui,
 ) -> Result<Builder, Failure> {
     let builder = Builder::find(options.program.as_deref())?;
 
     // Check all groups before the first build, so that a mistake shows at once.
     for group in &*groups {
-        group.check(&builder, json).map_err(cannot("build", &group.keys()))?;
+        group.check(&builder, ui).map_err(cannot("build", &group.keys()))?;
     }
 
     // Each build is given the groups that were built before it, because its Dockerfile may name their images in `FROM`.
     board.begin(&format!("building the images of {stack}"));
     let mut built_groups: Vec<&BuildGroup> = Vec::new();
     for group in groups.iter_mut() {
-        group.build(&builder, &built_groups, board, json)?;
+        group.build(&builder, &built_groups, board, ui)?;
         built_groups.push(group);
     }
 
@@ -389,7 +388,7 @@ impl BuildGroup {
 
     /// Checks that the build's directory and secret files exist, and that the builder supports its options. This runs
     /// before any build starts, so that a mistake shows at once.
-    fn check(&self, builder: &Builder, json: bool) -> Result<(), Failure> {
+    fn check(&self, builder: &Builder, ui: &Ui) -> Result<(), Failure> {
         let build = &self.images[0].build;
         let missing = |what: String| {
             Failure::refused(Code::NotFound, what).with_hint("paths are relative to the first Compose file")
@@ -405,7 +404,7 @@ impl BuildGroup {
             }
         }
         for warning in builder.check(build)? {
-            warn(json, &warning);
+            ui.warn(&warning);
         }
         Ok(())
     }
@@ -449,13 +448,7 @@ impl BuildGroup {
 
     /// Builds the image for each platform. The Dockerfile may name the images of `built_groups` in `FROM`. If a build
     /// fails, the end of its output is printed, unless it was printed already.
-    fn build(
-        &mut self,
-        builder: &Builder,
-        built_groups: &[&Self],
-        board: &mut Board,
-        json: bool,
-    ) -> Result<(), Failure> {
+    fn build(&mut self, builder: &Builder, built_groups: &[&Self], board: &mut Board, ui: &Ui) -> Result<(), Failure> {
         let first_image = &self.images[0];
         let keys = self.keys();
         let services = service_names(&self.images);
@@ -466,7 +459,7 @@ impl BuildGroup {
             let heading = format!("{}: output of the build for {platform}", services.join(", "));
             board.work(&services, &format!("building for {platform}"));
             if board.is_verbose() {
-                tell(&heading);
+                ui.note(&heading);
             }
             // Make the name of each possible base image refer to its build for this platform.
             for base in built_groups {
@@ -475,21 +468,21 @@ impl BuildGroup {
             let show_line = |line: &str| {
                 board.work(&services, &format!("building: {}", line.trim()));
                 if board.is_verbose() {
-                    tell(&format!("  | {line}"));
+                    let mut text = Text::new();
+                    text.quote([line]);
+                    ui.note(text);
                 }
             };
             match builder.build(&first_image.build, platform, &tags, show_line) {
                 Ok(image) => self.local.push(image),
                 Err(failed_build) => {
                     board.clear();
-                    if json {
-                        tell_json(&json!({ "service": first_image.services[0], "log": failed_build.last_lines }));
-                    } else if !board.is_verbose() {
-                        tell(&heading);
-                        for line in &failed_build.last_lines {
-                            tell(&format!("  | {line}"));
-                        }
+                    let mut text = Text::new();
+                    if !board.is_verbose() {
+                        text.line(&heading);
+                        text.quote(&failed_build.last_lines);
                     }
+                    ui.notify(&json!({ "service": first_image.services[0], "log": failed_build.last_lines }), text);
                     return Err(cannot("build", &keys)(failed_build.failure));
                 }
             }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::pin;
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::queries::{services_of, swarm};
 use crate::stack::images::{PullPolicy, image_of};
 use crate::stack::{IMAGE_LABEL, Stack};
@@ -34,7 +33,7 @@ pub fn images(context: &mut CommandContext, stack: &mut Stack, flag: Option<Pull
         warnings.extend(read_declarations(context, stack, &deployed, asks_registries)?);
     }
     for warning in warnings {
-        warn(context.out.json, &warning);
+        context.ui.warn(&warning);
     }
     Ok(())
 }

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::LoadedProject;
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
-use crate::command::output::warn;
 use crate::queries::services_of;
 use crate::stack::{Project, Stack, Warnings};
 use crate::variables;
@@ -81,7 +80,7 @@ impl LoadedProject {
             if !services_with_built_image.is_empty() {
                 let what =
                     format!("the images that `skep up` has built stay for {}", services_with_built_image.join(", "));
-                warn(context.out.json, &format!("{what}; only a service without `build` gets the file's `image`"));
+                context.ui.warn(&format!("{what}; only a service without `build` gets the file's `image`"));
             }
         }
 

@@ -18,8 +18,8 @@ use super::variables::{self, Values};
 use crate::command::args::Common;
 use crate::command::context::CommandContext;
 use crate::command::exit::Failure;
-use crate::command::output::{Output, warn};
 use crate::command::remote;
+use crate::command::ui::Ui;
 use crate::stack::{Destination, Project, Warnings};
 
 /// A Compose project whose stack and swarm are known, and whose services have not been read.
@@ -65,11 +65,11 @@ impl LocatedProject {
     }
 
     /// Connects to the swarm that the files name, unless the command line or the environment names one.
-    pub fn connect(&self, common: &Common, out: Output) -> Result<CommandContext, Failure> {
+    pub fn connect(&self, common: &Common, ui: &Ui) -> Result<CommandContext, Failure> {
         if remote::is_undecided(common) && self.destination.has_variable(remote::VARIABLE) {
-            warn(out.json, "SKEP_CONTEXT in a .env file has no effect; export it, or write `x-skep: {context: NAME}`");
+            ui.warn("SKEP_CONTEXT in a .env file has no effect; export it, or write `x-skep: {context: NAME}`");
         }
-        CommandContext::open(&remote::with_context_of_file(common, self.destination.context.as_deref())?, out)
+        CommandContext::open(&remote::with_context_of_file(common, self.destination.context.as_deref())?, ui)
     }
 
     /// Reads the whole project, with the variables that the swarm keeps for its stack.

@@ -16,6 +16,7 @@ use crate::command::error::{CommandError, ServiceFailure, cannot};
 use crate::command::exit::{Exit, Failure};
 use crate::command::progress::Progress;
 use crate::command::tasks::last_lines;
+use crate::command::ui::Ui;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::workload::{ServiceSummary, TaskFilter};
 use skep_base::types::{Code, ObjectId};
@@ -39,6 +40,7 @@ pub struct Waiter {
     /// The whole time that the command may wait, for the message about a timeout.
     limit: Duration,
     deadline: Instant,
+    ui: Ui,
     is_quiet: bool,
     rules: Rules,
     /// Whether the user has given the limit.
@@ -49,11 +51,12 @@ impl Waiter {
     /// Returns a waiter whose time begins now. Its limit is `--timeout` if that was given, and otherwise 15 minutes.
     pub fn new(context: &CommandContext, options: WaitOptions) -> Self {
         let limit = if context.is_limited { context.timeout } else { DEFAULT_LIMIT };
-        // No progress is shown with --json, because standard error then holds only JSON objects.
+
         Self {
             limit,
             deadline: monotonic() + limit,
-            is_quiet: options.is_quiet || context.out.json,
+            ui: context.ui.clone(),
+            is_quiet: options.is_quiet,
             rules: Rules { criterion: Criterion::Tasks, fails_fast: options.fails_fast, monitors: true },
             is_limited: context.is_limited,
         }
@@ -66,7 +69,7 @@ impl Waiter {
 
     /// Returns a new display for the progress of one wait.
     pub fn progress(&self) -> Progress {
-        Progress::new(self.is_quiet)
+        Progress::new(&self.ui, self.is_quiet)
     }
 
     /// Returns the whole time that the command may wait.

@@ -7,11 +7,9 @@ use serde_json::json;
 use super::with_log;
 use crate::command::context::CommandContext;
 use crate::command::error::ServiceFailure;
-use crate::command::escape::clean;
-use crate::command::heartbeat;
-use crate::command::output::{tell, warn};
 use crate::command::progress::Progress;
 use crate::command::tasks::{describe_reason, task_order};
+use crate::command::ui::Ui;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::rollout::{AwaitedService, Notice, Waiting};
@@ -28,41 +26,38 @@ pub fn show_waiting(context: &mut CommandContext, progress: &mut Progress, waiti
         progress.show("watching that the tasks keep running", Vec::new);
     }
     if !waiting.activity.is_empty() {
-        heartbeat::set_activity(&waiting.activity);
+        context.ui.set_activity(&waiting.activity);
     }
 }
 
 pub fn show_notice(context: &mut CommandContext, progress: &mut Progress, notice: Notice) {
-    let json = context.out.json;
     if !matches!(notice, Notice::Reached { .. }) {
         progress.clear();
     }
     match notice {
         Notice::Reached { service, state, was_awaited } => progress.reached(&service, &state, was_awaited),
-        Notice::TaskFailed(fault) => warn_with_log(json, &with_log(context, fault)),
-        Notice::Warning(text) => warn(json, &clean(&text)),
+        Notice::TaskFailed(fault) => {
+            let failure = with_log(context, fault);
+            warn_with_log(&context.ui, &failure);
+        }
+        Notice::Warning(text) => context.ui.warn(&text),
         Notice::Note(text) => progress.note(&text),
         Notice::Reason { service, kind, reason } => {
             let text =
                 if reason.tasks.is_empty() { format!("{service}: {}", reason.text) } else { describe_reason(&reason) };
             match kind {
                 // JSON output has no progress, so there a step is left out and a pull becomes a warning.
-                ReasonKind::Step if json => {}
-                ReasonKind::Pull if json => warn(json, &text),
-                ReasonKind::Step | ReasonKind::Pull => progress.note(&text),
-                _ => warn(json, &text),
+                ReasonKind::Step => progress.note(&text),
+                ReasonKind::Pull => progress.notify(&json!({ "warning": text }), &text),
+                _ => context.ui.warn(&text),
             }
         }
     }
 }
 
 /// Prints the failure of a task as a warning, for a command that goes on waiting.
-fn warn_with_log(json: bool, failure: &ServiceFailure) {
-    if json {
-        tell(&json!({ "warning": failure.reason, "task": failure.task, "log": failure.log }).to_string());
-    } else {
-        tell(format!("skep: warning: {}\n{}", clean(&failure.reason), failure.last_output()).trim_end());
-    }
+fn warn_with_log(ui: &Ui, failure: &ServiceFailure) {
+    ui.warn_with(&failure.reason, json!({ "task": failure.task, "log": failure.log }), &failure.last_output());
 }
 
 /// Returns a line for the newest task of each slot, with the slots that are not running first. Returns no lines for a

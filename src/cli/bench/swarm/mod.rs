@@ -4,7 +4,6 @@
 //! executor is a fake, with a unique name in each run. The benchmark's tasks are therefore never scheduled on real
 //! nodes, nor real tasks on simulated nodes.
 
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,7 +22,8 @@ use skep_base::types::{Code, Kind, ObjectId, Role, Status};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Exit, Failure};
-use skep_deploy::command::output::{Output, tell};
+use skep_deploy::command::progress::Progress;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_transport::client::{Client, ClientError};
 
 mod dial;
@@ -34,6 +34,7 @@ use dial::Swarm;
 use fleet::{Counts, Fleet};
 
 struct Bench<'a> {
+    ui: &'a Ui,
     args: &'a SwarmBenchArgs,
     /// The executor's name, which is also the prefix of the names of services and nodes.
     name: String,
@@ -47,30 +48,21 @@ struct Bench<'a> {
 }
 
 /// `skep bench swarm`.
-pub fn run(
-    common: &Common,
-    args: &SwarmBenchArgs,
-    interrupted: Arc<AtomicBool>,
-    out: &mut Output,
-) -> Result<Exit, Failure> {
+pub fn run(common: &Common, args: &SwarmBenchArgs, interrupted: Arc<AtomicBool>, ui: &Ui) -> Result<Exit, Failure> {
     check(args)?;
     let name = format!("bench-{:06x}", OsEntropy.next_u64() >> 40);
-    let mut context = CommandContext::open(common, Output::new(Box::new(std::io::sink()), out.json))?;
+    let mut context = CommandContext::open(common, ui)?;
     let swarm = find_swarm(&mut context, &name)?;
     check_manager(&mut context, args)?;
-    if !out.json {
-        tell(&format!("the names of this run's nodes and services begin with {name}"));
-    }
+    ui.note(format!("the names of this run's nodes and services begin with {name}"));
     let fleet = Fleet::start(swarm, args.nodes as usize)
         .map_err(|error| Failure::internal(format!("cannot start the simulated nodes: {error}")))?;
     let CommandContext { client, socket, timeout, .. } = context;
-    let mut bench = Bench { args, name, client, socket, timeout, fleet, services: Vec::new(), interrupted };
-    let reported = bench.measure().and_then(|figures| report(&figures, out));
-    if !out.json
-        && let Err(failure) = &reported
-    {
+    let mut bench = Bench { args, ui, name, client, socket, timeout, fleet, services: Vec::new(), interrupted };
+    let reported = bench.measure().and_then(|figures| report(&figures, ui));
+    if let Err(failure) = &reported {
         // Report the failure now, because the cleanup can take minutes.
-        tell(&format!("cleaning up after a failure: {}", failure.message));
+        ui.note(format!("cleaning up after a failure: {}", failure.message));
     }
     // Reset the flag, so that only another Ctrl-C interrupts the cleanup.
     bench.interrupted.store(false, Relaxed);
@@ -82,7 +74,7 @@ pub fn run(
     });
     match (reported, cleaned) {
         (Err(failure), Err(leftover)) => {
-            tell(&leftover.text());
+            ui.tell(Text::block(&leftover.text()));
             Err(failure)
         }
         (reported, cleaned) => reported.and(cleaned).map(|()| Exit::Done),
@@ -251,7 +243,7 @@ impl Bench<'_> {
     }
 
     fn hold(&self, span: Duration) -> Value {
-        tell(&format!("holding {} tasks on {} nodes; Ctrl-C ends that", self.args.tasks, self.args.nodes));
+        self.ui.tell(format!("holding {} tasks on {} nodes; Ctrl-C ends that", self.args.tasks, self.args.nodes));
         let before = self.fleet.counts();
         let began = monotonic();
         while monotonic().since(began) < span && !self.interrupted.load(Relaxed) {
@@ -271,7 +263,8 @@ impl Bench<'_> {
     fn wait(&self, what: &str, goal: usize, count: impl Fn(&Counts) -> usize) -> Result<(), Failure> {
         let mut last = 0;
         let mut moved_at = monotonic();
-        let mut has_shown = false;
+        // A log would get a line for each count.
+        let mut progress = Progress::new(self.ui, !self.ui.can_redraw());
         let result = loop {
             let counts = self.fleet.wait(PROGRESS, |counts| count(counts) >= goal);
             let now: Instant = monotonic();
@@ -290,14 +283,9 @@ impl Bench<'_> {
                 break Err(Failure::from(ClientError::Refused(why))
                     .while_attempting(|| format!("only {done} of {goal} {what}")));
             }
-            if std::io::stderr().is_terminal() {
-                eprint!("\r\x1b[K{done} of {goal} {what}");
-                has_shown = true;
-            }
+            progress.show(&format!("{done} of {goal} {what}"), Vec::new);
         };
-        if has_shown {
-            eprint!("\r\x1b[K");
-        }
+        progress.clear();
         result
     }
 
@@ -338,38 +326,33 @@ fn unless_gone(result: Result<(), ClientError>) -> Result<(), ClientError> {
     result.or_else(|error| if error.status().code == Code::NotFound { Ok(()) } else { Err(error) })
 }
 
-fn report(figures: &Value, out: &mut Output) -> Result<(), Failure> {
-    if out.json {
-        out.document(figures)?;
-        return out.flush().map(drop);
-    }
+fn report(figures: &Value, ui: &Ui) -> Result<(), Failure> {
+    let mut text = Text::new();
     let number = |key: &str| figures[key].as_f64().unwrap_or_default();
     let mib =
         |key: &str| figures["manager_bytes"][key].as_u64().map_or("?".to_owned(), |bytes| (bytes >> 20).to_string());
-    out.line(&format!("{} nodes joined in {:.1} s", figures["nodes"], number("join_seconds")))?;
+    text.line(format!("{} nodes joined in {:.1} s", figures["nodes"], number("join_seconds")));
     let seconds = number("start_seconds");
     let rate = number("tasks_per_second");
-    out.line(&format!("{} tasks ran after {seconds:.2} s: {rate:.0} a second", figures["tasks"]))?;
+    text.line(format!("{} tasks ran after {seconds:.2} s: {rate:.0} a second", figures["tasks"]));
     let replace_ms = number("replace_seconds") * 1e3;
-    out.line(&format!("a failed task was replaced in {replace_ms:.1} ms (median of up to {REPLACEMENTS})"))?;
+    text.line(format!("a failed task was replaced in {replace_ms:.1} ms (median of up to {REPLACEMENTS})"));
     let idle = mib("idle");
     let joined = mib("joined");
     let running = mib("running");
-    out.line(&format!(
+    text.line(format!(
         "the manager's memory: {idle} MiB before, {joined} MiB with the nodes, {running} MiB with the tasks"
-    ))?;
+    ));
     if let Some(seconds) = figures["global_update_cpu_seconds"].as_f64() {
-        out.line(&format!("the update of a global service took the manager {seconds:.2} s of processor time"))?;
+        text.line(format!("the update of a global service took the manager {seconds:.2} s of processor time"));
     }
     if let Some(hold) = figures.get("hold") {
         let started = &hold["tasks_started"];
         let stopped = &hold["tasks_stopped"];
         let again = &hold["reconnections"];
-        out.line(&format!(
-            "during the hold {started} tasks started, {stopped} stopped, and {again} nodes reconnected"
-        ))?;
+        text.line(format!("during the hold {started} tasks started, {stopped} stopped, and {again} nodes reconnected"));
     }
-    out.flush().map(drop)
+    ui.report(figures, text)
 }
 
 /// About the size of a small container spec.

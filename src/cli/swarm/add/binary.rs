@@ -146,6 +146,7 @@ pub(super) mod tests {
     use flate2::write::GzEncoder;
 
     use super::*;
+    use skep_deploy::command::ui::{Form, Ui};
 
     pub const X86_64: u8 = 62;
     pub const AARCH64: u8 = 183;
@@ -194,7 +195,8 @@ pub(super) mod tests {
         let copy = copy_script(&Digest::of(program.as_bytes()));
         let script = format!("HOME={}; {copy}", quote(home.path().to_str().unwrap()));
         let sent = if is_cut { program.trim_end() } else { program.as_str() };
-        let said = Host::local(true).ask(&script, sent.as_bytes()).unwrap_or_else(|failure| failure.message);
+        let said =
+            Host::local(&Ui::new(Form::Json)).ask(&script, sent.as_bytes()).unwrap_or_else(|failure| failure.message);
         (said, home.path().read_dir().unwrap().count())
     }
 
@@ -207,7 +209,7 @@ pub(super) mod tests {
                      touch -d '25 hours ago' .skep-add.oldold";
         let copy = copy_script(&Digest::of(program));
         let script = format!("HOME={}; cd; {leave}; {copy}", quote(home.path().to_str().unwrap()));
-        Host::local(true).ask(&script, program).unwrap();
+        Host::local(&Ui::new(Form::Json)).ask(&script, program).unwrap();
         assert!(!home.path().join(".skep-add.oldold").exists());
         assert!(home.path().join(".skep-add.recent/skep").exists());
     }

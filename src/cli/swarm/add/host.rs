@@ -4,14 +4,13 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use skep_base::types::Code;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Failure, refusal};
-use skep_deploy::command::output::progress;
+use skep_deploy::command::ui::Ui;
 use skep_transport::client::{SSH_FAILED, SshStage, SshUser, last_lines};
 
 pub struct Host<'a> {
     pub destination: &'a str,
-    pub json: bool,
+    pub ui: Ui,
     /// `None` for this machine.
     user: Option<SshUser>,
     /// Whether `ssh` must ask nothing.
@@ -30,12 +29,12 @@ impl<'a> Host<'a> {
     /// Finds the local user for whom `judge` accepts the answer to `script`.
     pub fn log_in<T>(
         destination: &'a str,
-        json: bool,
+        ui: &Ui,
         logins: Logins,
         script: &str,
         judge: impl Fn(&str) -> Result<T, Failure>,
     ) -> Result<(Self, T), Failure> {
-        let host = |user: SshUser, is_quiet| Self { destination, json, user: Some(user), is_quiet, logins };
+        let host = |user: SshUser, is_quiet| Self { destination, ui: ui.clone(), user: Some(user), is_quiet, logins };
         host(SshUser::default(), false).say("checking the machine");
         let (user, judged) = SshUser::find(true, |user, is_quiet| {
             let answer = host(user.clone(), is_quiet).ask_staged(script, b"")?;
@@ -45,12 +44,18 @@ impl<'a> Host<'a> {
     }
 
     /// This machine, which needs no ssh.
-    pub const fn local(json: bool) -> Self {
-        Self { destination: "this machine", json, user: None, is_quiet: false, logins: Logins::OneForEachScript }
+    pub fn local(ui: &Ui) -> Self {
+        Self {
+            destination: "this machine",
+            ui: ui.clone(),
+            user: None,
+            is_quiet: false,
+            logins: Logins::OneForEachScript,
+        }
     }
 
     pub fn say(&self, line: &str) {
-        progress(self.json, &format!("{}: {}", self.destination, clean(line)));
+        self.ui.note(format!("{}: {line}", self.destination));
     }
 
     /// What a script prints after [`ANSWER`]. Banners and login scripts print other lines.
@@ -190,10 +195,11 @@ const SHARED_LOGIN_IDLE_S: u32 = 60;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skep_deploy::command::ui::Form;
 
     #[test]
     fn a_failure_shows_what_the_machine_has_said() {
-        let check = |script| Host::local(false).ask(script, b"").unwrap_err().message;
+        let check = |script| Host::local(&Ui::new(Form::Text)).ask(script, b"").unwrap_err().message;
         assert_eq!(check("echo Please login as ubuntu.; echo; exit 142"), "Please login as ubuntu.");
         assert_eq!(check("printf '%s\\n' one two '' three four; exit 1"), "two / three / four");
         assert_eq!(check("echo banner; echo skep: the disk is full; exit 1"), "the disk is full");

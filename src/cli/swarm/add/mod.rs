@@ -36,7 +36,7 @@ use skep_deploy::command::backup_jobs::{SHARE_DIRECTORY, local_directory};
 use skep_deploy::command::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, unexpected};
 use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
 use skep_deploy::command::firewall::{Source, admit_command};
-use skep_deploy::command::output::{progress, warn};
+use skep_deploy::command::ui::Text;
 use skep_deploy::command::{nodes, placement};
 use skep_manager::constraint::host as host_of_node;
 
@@ -84,8 +84,7 @@ enum SettingsMode {
 
 /// `skep node add`. One host at a time, because ssh may ask questions, and managers join one by one.
 pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
-    let json = context.out.json;
-    let sources = Sources::new(&args.sources, json)?;
+    let sources = Sources::new(&args.sources, &context.ui)?;
     let given = parse_install_flags(&args.flags)?;
     let flags = install_flags(context, args, &given)?;
     let registries = registry_settings(context, args)?;
@@ -108,7 +107,7 @@ pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
         if let Some(failure) = failure.as_ref()
             && args.hosts.len() > 1
         {
-            progress(json, failure.text().trim_end());
+            context.ui.note(Text::block(&failure.text()));
         }
         rows.push(json!({ "host": destination, "error": failure.as_ref().map(Failure::json) }));
         failures.extend(failure.map(|failure| (destination.as_str(), failure)));
@@ -116,21 +115,17 @@ pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {
     if failures.len() < args.hosts.len()
         && let Some(directory) = local_directory(context)
     {
-        warn(
-            json,
-            &format!("backups go to {directory}, and a node without that directory makes none; {SHARE_DIRECTORY}"),
-        );
+        context.ui.warn(&format!(
+            "backups go to {directory}, and a node without that directory makes none; {SHARE_DIRECTORY}"
+        ));
     }
     let tested = if failures.len() < args.hosts.len() { conclude(context, args, &earlier) } else { Ok(()) };
     if let Err(failure) = &tested
         && !failures.is_empty()
     {
-        warn(json, &format!("{}; {}", failure.message, failure.hint));
+        context.ui.warn(&format!("{}; {}", failure.message, failure.hint));
     }
-    if json {
-        context.out.document(&rows.into())?;
-        context.out.flush()?;
-    }
+    context.ui.print_json(&rows.into())?;
     let names = failures.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     match failures.pop() {
         None => tested.and(DONE),
@@ -208,11 +203,11 @@ fn registry_settings(context: &CommandContext, args: &AddArgs) -> Result<Registr
     let mut warnings = Vec::new();
     let mut settings = RegistrySettings::collect(&SettingsDirs::from_environment().dirs, &mut warnings);
     for warning in &warnings {
-        warn(context.out.json, warning);
+        context.ui.warn(warning);
     }
     settings.replaces = args.registry_settings == Some(SettingsMode::Replace);
     if !args.with_registry_auth && settings.remove_logins() {
-        progress(context.out.json, "this machine's logins for registries stay here; --with-registry-auth copies them");
+        context.ui.note("this machine's logins for registries stay here; --with-registry-auth copies them");
     }
     Ok(settings)
 }
@@ -243,8 +238,8 @@ struct Job<'a> {
 
 impl Job<'_> {
     fn add(&mut self, context: &mut CommandContext, destination: &str) -> Result<(), Failure> {
-        let json = context.out.json;
-        let (host, machine) = Host::log_in(destination, json, host::Logins::OneForEachScript, PROBE, Machine::of)?;
+        let (host, machine) =
+            Host::log_in(destination, &context.ui, host::Logins::OneForEachScript, PROBE, Machine::of)?;
         let copied = self.sources.for_machine(&machine)?.copy_to(&host)?;
         let dir = &copied.dir;
         let version = &copied.version;
@@ -273,7 +268,7 @@ impl Job<'_> {
         admit_new_nodes(context, &known);
         installed?;
         if let Some(warning) = warning_of_old_version(destination, version, &self.swarm_version) {
-            warn(json, &warning);
+            context.ui.warn(&warning);
         }
         if group.is_some() {
             // A login that an earlier command has left open lacks the group.
@@ -303,7 +298,7 @@ impl Job<'_> {
                     "the context {name} does not get {}: {}; name the managers with `skep context add --force`",
                     host.destination, failure.message
                 );
-                warn(host.json, &text);
+                host.ui.warn(&text);
             }
         }
     }
@@ -322,10 +317,8 @@ impl Job<'_> {
         // Another version may lack the flags.
         if version != VERSION {
             if has_settings {
-                warn(
-                    host.json,
-                    &format!("the settings for registries stay here, because the binary is not skep {VERSION}"),
-                );
+                host.ui
+                    .warn(&format!("the settings for registries stay here, because the binary is not skep {VERSION}"));
             }
             return Ok(flags);
         }
@@ -398,7 +391,6 @@ fn admit_new_nodes(context: &mut CommandContext, earlier: &[Node]) {
         let _ = firewall.admit(&[]);
         return;
     }
-    let json = context.out.json;
     let nodes = paths::nodes(&mut context.client).unwrap_or_default();
     let known = addresses(earlier.iter());
     let mut new = addresses(nodes.iter());
@@ -409,33 +401,32 @@ fn admit_new_nodes(context: &mut CommandContext, earlier: &[Node]) {
     match firewall.admit(&new) {
         Ok(lines) => {
             for line in lines {
-                progress(json, &line);
+                context.ui.note(&line);
             }
         }
         Err(failure) => {
             let command = admit_command(&list(&new));
-            warn(json, &format!("cannot open this machine's firewall: {}; run `{command}`", failure.message));
+            context.ui.warn(&format!("cannot open this machine's firewall: {}; run `{command}`", failure.message));
         }
     }
 }
 
 /// Says what the new nodes mean for the swarm, and tests the paths between all nodes.
 fn conclude(context: &mut CommandContext, args: &AddArgs, earlier: &[Node]) -> Result<(), Failure> {
-    let json = context.out.json;
     if Role::from(args.role) == Role::Manager
         && let Ok(managers) = nodes::member_reports(context)
     {
-        paths::warn_of_two_managers(managers.len(), json);
+        paths::warn_of_two_managers(managers.len(), &context.ui);
     }
     let mut joined = paths::nodes(&mut context.client).unwrap_or_default();
     joined.retain(|node| earlier.iter().all(|known| known.id != node.id));
     let joined = joined.iter().map(|node| node.id).collect();
     let patience = if context.is_limited { context.timeout } else { paths::PATIENCE };
-    paths::test_all(&mut context.client, &joined, patience, json)?;
+    paths::test_all(&mut context.client, &joined, patience, &context.ui)?;
     let services = context.client.services(&Filter::default(), false, context.timeout).unwrap_or_default();
     for service in placement::on_one_node(&mut context.client, &services, false, context.timeout) {
         let (text, remedy) = placement::rebalance_advice(&service);
-        warn(json, &format!("{text}; {remedy}"));
+        context.ui.warn(&format!("{text}; {remedy}"));
     }
     Ok(())
 }

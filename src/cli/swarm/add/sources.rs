@@ -3,7 +3,6 @@
 //! With `--binary`, only those files count. Otherwise the first of these that has the machine's processor is taken: this
 //! program, a manager's binary, the release. Each binary is fetched once, and nothing is downloaded without consent.
 
-use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -15,7 +14,7 @@ use super::machine::Machine;
 use super::release::{self, Releases};
 use skep_daemon::setup::VERSION;
 use skep_deploy::command::exit::{Failure, refusal};
-use skep_deploy::command::output::{progress, tell, warn};
+use skep_deploy::command::ui::Ui;
 
 #[derive(Clone, Debug, Args)]
 pub struct SourceArgs {
@@ -40,12 +39,12 @@ pub struct Sources {
     releases: Option<Releases>,
     /// `None` until a person has been asked.
     may_download: Option<bool>,
-    json: bool,
+    ui: Ui,
 }
 
 impl Sources {
     /// Reads the files of `--binary`. Whatever is fetched later has this program's version.
-    pub fn new(args: &SourceArgs, json: bool) -> Result<Self, Failure> {
+    pub fn new(args: &SourceArgs, ui: &Ui) -> Result<Self, Failure> {
         let is_given = !args.binary.is_empty();
         let mut at_hand: Vec<Rc<Binary>> = Vec::new();
         for path in &args.binary {
@@ -59,7 +58,7 @@ impl Sources {
         if !is_given {
             at_hand.extend(Binary::own()?.map(Rc::new));
         }
-        let can_ask = !json && io::stdin().is_terminal() && io::stderr().is_terminal();
+        let can_ask = ui.has_person();
         Ok(Self {
             at_hand,
             is_given,
@@ -68,7 +67,7 @@ impl Sources {
             managers: Vec::new(),
             releases: Releases::configured(),
             may_download: if can_ask && !args.download { None } else { Some(args.download) },
-            json,
+            ui: ui.clone(),
         })
     }
 
@@ -108,7 +107,7 @@ impl Sources {
             match self.copy_from(manager, processor) {
                 Ok(Some(binary)) => return Some(binary),
                 Ok(None) => {}
-                Err(failure) => warn(self.json, &format!("cannot copy skep from {manager}: {}", failure.message)),
+                Err(failure) => self.ui.warn(&format!("cannot copy skep from {manager}: {}", failure.message)),
             }
         }
         None
@@ -116,7 +115,7 @@ impl Sources {
 
     /// Returns `None` if the manager has another processor or version.
     fn copy_from(&self, manager: &str, processor: &str) -> Result<Option<Binary>, Failure> {
-        let (host, answer) = Host::log_in(manager, self.json, Logins::Shared, DESCRIBE, |it| Ok(it.to_owned()))?;
+        let (host, answer) = Host::log_in(manager, &self.ui, Logins::Shared, DESCRIBE, |it| Ok(it.to_owned()))?;
         let words: Vec<&str> = answer.splitn(5, ' ').collect();
         let [its_processor, digest, "skep", version, path] = *words else { return Ok(None) };
         if its_processor != processor || version != self.version {
@@ -145,11 +144,11 @@ impl Sources {
         };
         let url = releases.archive_url(version, processor)?;
         let question = format!("The machine needs skep {version} for Linux on {processor}. Download {url}? [Y/n]");
-        if !*self.may_download.get_or_insert_with(|| agrees(&question)) {
+        if !*self.may_download.get_or_insert_with(|| self.ui.offer(&question)) {
             let hint = format!("add --download to fetch {url}, or give that file with --binary");
             return Err(refusal(format!("{need}, and nothing is downloaded unasked"), hint));
         }
-        progress(self.json, &format!("downloading {url}"));
+        self.ui.note(format!("downloading {url}"));
         releases.download(version, processor)
     }
 }
@@ -164,14 +163,6 @@ fn how_to_build(processor: &str) -> String {
     format!("on Linux, `TARGET={processor}-unknown-linux-gnu scripts/dist` builds one")
 }
 
-fn agrees(question: &str) -> bool {
-    tell(question);
-    let mut answer = String::new();
-    // The end of the input is no answer.
-    io::stdin().read_line(&mut answer).is_ok_and(|length| length > 0)
-        && ["", "y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
-}
-
 /// Prints the processor, and the digest, the version and the path of the skep that `ssh://` runs there.
 const DESCRIBE: &str = "path=$(command -v skep) && sum=$(sha256sum <\"$path\") && \
     echo \"skep-answer $(uname -m) ${sum%% *} $(\"$path\" --version) $path\"";
@@ -181,6 +172,7 @@ mod tests {
     use super::super::binary::tests::{AARCH64, ARM, X86_64, program};
     use super::super::release::tests::release;
     use super::*;
+    use skep_deploy::command::ui::Form;
 
     fn sources(at_hand: &[u8], is_given: bool) -> Sources {
         Sources {
@@ -191,7 +183,7 @@ mod tests {
             managers: Vec::new(),
             releases: None,
             may_download: Some(false),
-            json: true,
+            ui: Ui::new(Form::Json),
         }
     }
 

@@ -12,10 +12,9 @@ use skep_base::types::duration::{ago, short_duration};
 use skep_base::types::finding::Finding;
 use skep_base::types::receiver::{Delivery, Format, Receiver, Silence};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Exit, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{table, warn};
+use skep_deploy::command::ui::Text;
 use skep_manager::notify::{judgement, open_alerts};
 
 /// Everything that the command shows.
@@ -48,14 +47,9 @@ pub fn run(context: &mut CommandContext, format: &FormatArg) -> Ended {
     };
     if let Some(format) = format.unless_plain_table() {
         let rows: Vec<Value> = listing.alerts.iter().map(|alert| listing.format_row(alert)).collect();
-        return format.print_documents(&mut context.out, &rows);
+        return format.print_documents(&context.ui, &rows);
     }
-    if context.out.json {
-        context.out.document(&listing.json())?;
-    } else {
-        context.out.text(&listing.text())?;
-    }
-    context.out.flush()?;
+    context.ui.report(&listing.json(), listing.text())?;
     DONE
 }
 
@@ -76,13 +70,13 @@ fn read(context: &mut CommandContext, is_warned: bool) -> Result<Listing, Failur
 
     let now = Timestamp(wall_ms());
     if status.leader.is_none() && !is_warned {
-        warn(context.out.json, "this manager has no leader, so the list may be out of date");
+        context.ui.warn("this manager has no leader, so the list may be out of date");
         context.stale = true;
     }
     let settings = read_all::<AlertSettings>(context)?.into_iter().next().unwrap_or_default();
     let is_standby = is_on_standby(context);
     if is_standby {
-        warn(context.out.json, STANDBY);
+        context.ui.warn(STANDBY);
     }
 
     // Read the silences, and pair each receiver with the state of its deliveries.
@@ -148,69 +142,67 @@ impl Listing {
         })
     }
 
-    fn text(&self) -> String {
-        let mut sections: Vec<String> = self.alerts.iter().map(|alert| self.paragraph(alert)).collect();
+    fn text(&self) -> Text {
+        let mut sections: Vec<Text> = self.alerts.iter().map(|alert| self.paragraph(alert)).collect();
         for Finding { key, impact, summary, hint, .. } in &self.findings {
             if self.alerts.iter().all(|alert| alert.key != *key) {
-                sections.push(format!(
-                    "no alert yet ({}): {}\n  hint: {}\n",
-                    impact.name(),
-                    clean(summary),
-                    clean(hint)
-                ));
+                sections.push(Text::of([
+                    format!("no alert yet ({}): {summary}", impact.name()),
+                    format!("  hint: {hint}"),
+                ]));
             }
         }
         if sections.is_empty() {
             let after = short_duration(self.settings.after_ms);
-            sections.push(format!("No alert is open. A failure is reported after {after}.\n"));
+            sections.push(format!("No alert is open. A failure is reported after {after}.").into());
         }
         if self.settings.checks_images {
-            sections.push("The leader checks once a week whether images are outdated.\n".to_owned());
+            sections.push("The leader checks once a week whether images are outdated.".into());
         }
         if let Some(repeat_ms) = self.settings.repeat_ms {
-            sections.push(format!("An open alert is sent again every {}.\n", short_duration(repeat_ms)));
+            sections.push(format!("An open alert is sent again every {}.", short_duration(repeat_ms)).into());
         }
         if !self.silences.is_empty() {
             sections.push(self.silence_table());
         }
         sections.push(self.receiver_table());
-        sections.join("\n")
+        Text::sections(sections)
     }
 
     /// Describes one open alert, with its detail and its hint on indented lines.
-    fn paragraph(&self, alert: &Alert) -> String {
+    fn paragraph(&self, alert: &Alert) -> Text {
         let kind = alert.kind.name();
-        let summary = clean(&alert.summary);
+        let summary = &alert.summary;
         if self.is_over(alert) {
-            return format!("{kind} is over, and ends unless it comes back. It was: {summary}\n");
+            return format!("{kind} is over, and ends unless it comes back. It was: {summary}").into();
         }
         let lasted = self.age(alert.since);
         let silenced = if self.is_silenced(alert) { ", silenced" } else { "" };
-        let mut text = format!("{kind} for {lasted}{silenced} ({}): {summary}\n", alert.impact.name());
+        let mut text = Text::of([format!("{kind} for {lasted}{silenced} ({}): {summary}", alert.impact.name())]);
         for (label, line) in [("detail", &alert.detail), ("hint", &alert.hint)] {
             if !line.is_empty() {
-                text += &format!("  {label}: {}\n", clean(line));
+                text.line(format!("  {label}: {line}"));
             }
         }
         text
     }
 
-    fn silence_table(&self) -> String {
+    fn silence_table(&self) -> Text {
         let mut rows = Vec::new();
         for silence in &self.silences {
             let left = in_whole_seconds(silence.until.0 - self.now.0);
             rows.push(json!({ "scope": silence.scope.to_string(), "left": left }));
         }
-        table(&[("SILENCED", "scope"), ("ENDS IN", "left")], &rows)
+        Text::table(&[("SILENCED", "scope"), ("ENDS IN", "left")], &rows)
     }
 
-    fn receiver_table(&self) -> String {
+    fn receiver_table(&self) -> Text {
         if self.receivers.is_empty() {
-            return "Nobody is told of alerts: `skep alert add NAME URL` adds a receiver.\n".to_owned();
+            return "Nobody is told of alerts: `skep alert add NAME URL` adds a receiver.".into();
         }
         let rows: Vec<Value> =
             self.receivers.iter().map(|(receiver, delivery)| self.receiver_row(receiver, delivery)).collect();
-        table(&RECEIVER_COLUMNS, &rows)
+        Text::table(&RECEIVER_COLUMNS, &rows)
     }
 
     fn receiver_row(&self, receiver: &Receiver, delivery: &Delivery) -> Value {

@@ -19,8 +19,8 @@ use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::Output;
 use skep_deploy::command::parse;
+use skep_deploy::command::ui::{Text, Ui};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum AlertCommand {
@@ -73,12 +73,12 @@ pub enum AlertCommand {
 }
 
 /// Runs a subcommand of `skep alert`.
-pub fn alert(common: &Common, command: &AlertCommand, out: Output) -> Ended {
-    let open = || CommandContext::open(common, out);
+pub fn alert(common: &Common, command: &AlertCommand, ui: &Ui) -> Ended {
+    let open = || CommandContext::open(common, ui);
     match command {
         AlertCommand::Add(args) => {
             // The arguments are checked before connecting, so that a usage error needs no manager.
-            let added = args.to_receiver().and_then(|receiver| receivers::add(&mut open()?, args, &receiver));
+            let added = args.to_receiver(ui).and_then(|receiver| receivers::add(&mut open()?, args, &receiver));
             added.map_err(cannot("add the receiver"))
         }
         AlertCommand::Ls(format) => list::run(&mut open()?, format),
@@ -141,14 +141,7 @@ fn update(
 
 /// Prints `document` with `--json`, and `lines` otherwise.
 fn print_result(context: &mut CommandContext, document: &Value, lines: &[String]) -> Ended {
-    if context.out.json {
-        context.out.document(document)?;
-    } else {
-        for line in lines {
-            context.out.line(line)?;
-        }
-    }
-    context.out.flush()?;
+    context.ui.report(document, Text::of(lines))?;
     DONE
 }
 

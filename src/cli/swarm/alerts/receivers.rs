@@ -18,10 +18,10 @@ use skep_base::types::workload::backup::Standby;
 use skep_base::types::{Code, Expect, ObjectId, Status};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::parse;
 use skep_deploy::command::several::at_name;
 use skep_deploy::command::text::read_as;
+use skep_deploy::command::ui::Ui;
 use skep_manager::notify::endpoint::{Endpoint, MAX_URL_BYTES};
 use skep_manager::notify::rules::{MAX_ROOTS_BYTES, check_name, check_receiver};
 
@@ -60,9 +60,9 @@ fn impacts() -> impl clap::builder::TypedValueParser<Value = Impact> {
 
 impl AddArgs {
     /// Builds and checks the receiver. This reads the file of `--ca`, and standard input if the URL is `-`.
-    pub fn to_receiver(&self) -> Result<Receiver, Failure> {
+    pub fn to_receiver(&self, ui: &Ui) -> Result<Receiver, Failure> {
         check_name(&self.name).map_err(usage)?;
-        let url = if self.url.0 == b"-" { read_url()? } else { self.url.clone() };
+        let url = if self.url.0 == b"-" { read_url(ui)? } else { self.url.clone() };
         let guessed = Endpoint::parse(&url).map_err(usage)?.guess_format();
         let roots = match &self.ca {
             Some(path) => Some(read_as(skep_base::text::pem, path, MAX_ROOTS_BYTES)?.to_string()),
@@ -85,11 +85,11 @@ impl AddArgs {
 }
 
 /// Reads the URL from the first line of standard input.
-fn read_url() -> Result<Sensitive, Failure> {
+fn read_url(ui: &Ui) -> Result<Sensitive, Failure> {
     let input = std::io::stdin().lock();
     let mut line = Sensitive::default();
     if input.is_terminal() {
-        tell("Paste the URL, and press Enter:");
+        ui.tell("Paste the URL, and press Enter:");
     }
     let read = input.take(2 * MAX_URL_BYTES as u64).read_until(b'\n', &mut line.0);
     read.map_err(|error| Failure::internal(format!("cannot read standard input: {error}")))?;
@@ -110,7 +110,7 @@ pub fn add(context: &mut CommandContext, args: &AddArgs, receiver: &Receiver) ->
         Err(error) => return Err(error.into()),
     }
     if is_on_standby(context) {
-        warn(context.out.json, STANDBY);
+        context.ui.warn(STANDBY);
     }
 
     let format = receiver.format.name();
@@ -164,19 +164,16 @@ pub fn test(context: &mut CommandContext, name: Option<&str>) -> Ended {
         let mut outcome = wait_for_test(context, receiver, began + longest_wait)?;
         if outcome.is_none() && receiver.format == Format::Email && !context.is_limited {
             let name = &receiver.name;
-            if !context.out.json {
-                tell(&format!("{name}: still waiting for the mail server; a port that begins with TLS needs smtps://"));
-            }
+            context
+                .ui
+                .note(format!("{name}: still waiting for the mail server; a port that begins with TLS needs smtps://"));
             outcome = wait_for_test(context, receiver, began + MAIL_TEST_WAIT)?;
         }
         let error =
             outcome.map_or_else(|| Some("the leader has no outcome yet".to_owned()), |ended| ended.test_failure);
         let format = receiver.format.name();
-        if !context.out.json {
-            let outcome = error.as_deref().unwrap_or("delivered");
-            context.out.line(&format!("{}: {outcome} (as type {format})", receiver.name))?;
-            context.out.flush()?;
-        }
+        let result = error.as_deref().unwrap_or("delivered");
+        context.ui.print(format!("{}: {result} (as type {format})", receiver.name))?;
         if error.is_some() {
             failed.push(receiver.name.as_str());
         }

@@ -15,7 +15,6 @@ use skep_base::types::record::Record as _;
 use skep_base::types::workload::volumes::STACK_LABEL;
 use skep_base::types::{Code, Kind, Object, Timestamp};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Failure};
 use skep_deploy::command::nodes::resolve_self;
 
@@ -86,7 +85,7 @@ pub fn begin(context: &mut CommandContext, duration: Duration, scope: &ScopeArgs
     let silence = Silence { scope: scope.resolve(context)?, until: Timestamp(wall_ms() + duration_ms) };
     context.client.put_record(&silence, None, context.timeout)?;
 
-    let line = clean(&format!("silenced until {}: {}", silence.until, silence.scope));
+    let line = format!("silenced until {}: {}", silence.until, silence.scope);
     print_result(context, &to_json(&silence), &[line])
 }
 
@@ -98,7 +97,7 @@ pub fn end(context: &mut CommandContext, scope: &ScopeArgs, is_all: bool) -> End
         let wanted = scope.resolve(context).unwrap_or_else(|_| scope.as_typed());
         silences.retain(|silence| silence.scope == wanted);
         if silences.is_empty() {
-            return Err(Failure::refused(Code::NotFound, clean(&format!("there is no silence of {wanted}")))
+            return Err(Failure::refused(Code::NotFound, format!("there is no silence of {wanted}"))
                 .with_hint("`skep alert ls` lists the silences, and `skep alert unsilence --all` ends them all"));
         }
     }
@@ -111,7 +110,7 @@ pub fn end(context: &mut CommandContext, scope: &ScopeArgs, is_all: bool) -> End
         {
             return Err(error.into());
         }
-        lines.push(clean(&format!("no longer silenced: {}", silence.scope)));
+        lines.push(format!("no longer silenced: {}", silence.scope));
     }
     print_result(context, &silences.iter().map(to_json).collect(), &lines)
 }
@@ -137,6 +136,6 @@ fn check_stack_exists(context: &mut CommandContext, stack: &str) -> Result<(), F
             return Ok(());
         }
     }
-    Err(Failure::refused(Code::NotFound, format!("no stack has the name {}", clean(stack)))
+    Err(Failure::refused(Code::NotFound, format!("no stack has the name {stack}"))
         .with_hint("`skep stack ls` lists them"))
 }

@@ -9,23 +9,18 @@ use super::save::{is_stream, shown};
 use skep_base::types::Code;
 use skep_consensus::backup::BackupError;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::Output;
 use skep_deploy::command::passphrase::{Passphrase, PassphraseArgs};
+use skep_deploy::command::ui::Ui;
 
 /// Runs `skep backup inspect`.
-pub fn run(file: &Path, passphrase: &PassphraseArgs, out: Output) -> Ended {
+pub fn run(file: &Path, passphrase: &PassphraseArgs, ui: &Ui) -> Ended {
     let attempted = || format!("cannot use the backup {}", shown(file));
-    inspect(file, passphrase, out).map_err(|failure| failure.while_attempting(attempted))
+    inspect(file, passphrase, ui).map_err(|failure| failure.while_attempting(attempted))
 }
 
-fn inspect(file: &Path, passphrase: &PassphraseArgs, mut out: Output) -> Ended {
+fn inspect(file: &Path, passphrase: &PassphraseArgs, ui: &Ui) -> Ended {
     let opened = open(file, passphrase)?;
-    if out.json {
-        out.document(&opened.report())?;
-    } else {
-        out.text(&opened.text())?;
-    }
-    out.flush()?;
+    ui.report(&opened.report(), opened.text())?;
     Ok(Exit::Done)
 }
 

@@ -8,8 +8,8 @@ use skep_base::types::api::BackupInfo;
 use skep_base::types::{Code, Kind};
 use skep_consensus::backup::{self, BackupError, Reader};
 use skep_consensus::store::State;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
+use skep_deploy::command::ui::Text;
 
 /// A backup that was read to its end, with the state that it holds.
 pub struct Opened {
@@ -66,27 +66,24 @@ impl Opened {
     }
 
     /// Describes the backup for people.
-    pub fn text(&self) -> String {
+    pub fn text(&self) -> Text {
         let info = &self.info;
-        let mut text = format!(
-            "backup of swarm {} at revision {} (log index {}, term {})\n  made      {} by manager {}, skep {}\n  \
-             lineage   {}\n  file      {} bytes, {}\n",
-            info.cluster_id,
-            info.revision,
-            info.position.index,
-            info.position.term,
-            info.created_at,
-            info.node_id,
-            clean(&info.version),
-            info.lineage,
-            self.bytes,
-            if self.sealed { "encrypted" } else { "not encrypted" },
-        );
+        let index = info.position.index;
+        let term = info.position.term;
+        let mut text = Text::of([
+            format!(
+                "backup of swarm {} at revision {} (log index {index}, term {term})",
+                info.cluster_id, info.revision
+            ),
+            format!("  made      {} by manager {}, skep {}", info.created_at, info.node_id, info.version),
+            format!("  lineage   {}", info.lineage),
+            format!("  file      {} bytes, {}", self.bytes, if self.sealed { "encrypted" } else { "not encrypted" }),
+        ]);
         for member in &info.members {
-            text.push_str(&format!("  member    {} at {}\n", member.node_id, clean(&member.addr)));
+            text.line(format!("  member    {} at {}", member.node_id, member.addr));
         }
         for (kind, count, bytes) in self.objects() {
-            text.push_str(&format!("  {:<9} {count} ({bytes} bytes)\n", kind.name()));
+            text.line(format!("  {:<9} {count} ({bytes} bytes)", kind.name()));
         }
         text
     }

@@ -29,11 +29,9 @@ use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::{Code, Kind, Object, Role};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::CommandError;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::warn;
 use skep_deploy::command::progress::Progress;
-use skep_deploy::command::question;
+use skep_deploy::command::ui::Text;
 use skep_deploy::rewound::Rewound;
 use skep_deploy::stack::NODE_CONSTRAINT;
 use skep_deploy::wait::{Goal, Target, WaitOptions, Waiter};
@@ -57,13 +55,13 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
     let rewound = Rewound::find(context, volumes.iter().filter_map(|(name, volume)| Some((name, volume.copy()?))))?;
     show(context, &plan, &volumes)?;
     for line in rewound.describe().into_iter().chain(drill::describe(&held_back)) {
-        warn(context.out.json, &clean(&line));
+        context.ui.warn(&line);
     }
     if args.dry_run {
         return Ok(());
     }
 
-    question::ask(&question(&plan, &volumes, args), args.yes, context.out.json, std::io::stdin().lock())?;
+    context.ui.confirm(question(&plan, &volumes, args), args.yes)?;
     change(context, |standby| standby.allows_outside = !args.cuts_off())?;
     rebuild(context, &swarm, &plan, &volumes, &args.without).map_err(|failure| {
         let separator = if failure.hint.is_empty() { "" } else { "; " };
@@ -71,7 +69,7 @@ fn resume(context: &mut CommandContext, args: &ResumeArgs) -> Result<(), Failure
         failure.with_hint(hint)
     })?;
 
-    let progress = Progress::new(context.out.json);
+    let progress = Progress::new(&context.ui, false);
     if args.drill {
         change(context, |standby| standby.is_drill = true)?;
         let reach = if args.cuts_off() { "cut off from the outside" } else { "with a way out" };
@@ -125,20 +123,10 @@ fn read(context: &mut CommandContext) -> Result<StandbySwarm, Failure> {
 
 /// Prints the plan, and warns about the services that will not run.
 fn show(context: &mut CommandContext, plan: &ResumePlan, volumes: &LostVolumes) -> Result<(), Failure> {
-    let out = &mut context.out;
-    if out.json {
-        out.document(&plan_json(plan, volumes))?;
-    } else {
-        for line in plan_lines(plan, volumes) {
-            out.line(&clean(&line))?;
-        }
-    }
-    out.flush()?;
+    let ui = &context.ui;
+    ui.report(&plan_json(plan, volumes), Text::of(plan_lines(plan, volumes)))?;
     for name in &plan.unplaced {
-        warn(
-            out.json,
-            &clean(&format!("{name} will not run: no node meets its constraints, or not the one with its volumes")),
-        );
+        ui.warn(&format!("{name} will not run: no node meets its constraints, or not the one with its volumes"));
     }
     Ok(())
 }
@@ -185,7 +173,7 @@ fn plan_lines(plan: &ResumePlan, volumes: &LostVolumes) -> Vec<String> {
 
 /// Returns the text that the user must confirm. It names the data that will be replaced, and the volumes that start
 /// empty.
-fn question(plan: &ResumePlan, volumes: &LostVolumes, args: &ResumeArgs) -> String {
+fn question(plan: &ResumePlan, volumes: &LostVolumes, args: &ResumeArgs) -> Text {
     let effect = if args.cuts_off() {
         "This starts the tasks. They answer on their ports and routes, and cannot call other systems."
     } else if args.drill {
@@ -194,20 +182,22 @@ fn question(plan: &ResumePlan, volumes: &LostVolumes, args: &ResumeArgs) -> Stri
         "This starts all tasks, and takes over certificates, the floating address, backups and alerts. If the former \
          swarm still runs, use --drill."
     };
-    let mut text = effect.to_owned();
+    let mut text = Text::of([effect]);
     for (name, _) in volumes.iter().filter(|(_, volume)| volume.replaces_data()) {
-        let name = clean(&quoted(name));
-        text += &format!(
-            "\nIt REPLACES {name} on its new node, which may be newer than the backup; --without {name} keeps that."
-        );
+        let name = quoted(name);
+        text.line(format!(
+            "It REPLACES {name} on its new node, which may be newer than the backup; --without {name} keeps that."
+        ));
     }
     let empty: Vec<_> =
-        volumes.iter().filter(|(_, volume)| volume.starts_empty()).map(|(name, _)| clean(name)).collect();
+        volumes.iter().filter(|(_, volume)| volume.starts_empty()).map(|(name, _)| name.as_str()).collect();
     if !empty.is_empty() {
-        text += &format!("\nThese volumes start empty: {}.", empty.join(", "));
+        text.line(format!("These volumes start empty: {}.", empty.join(", ")));
     }
     if !args.drill && plan.lost.iter().flat_map(|lost| &lost.node).any(|node| node.role == Role::Worker) {
-        text += "\nA former worker that has survived and cannot reach this swarm has newer data: --keep NODE takes it back.";
+        text.line(
+            "A former worker that has survived and cannot reach this swarm has newer data: --keep NODE takes it back.",
+        );
     }
     text
 }
@@ -309,11 +299,11 @@ fn admit_services(context: &mut CommandContext, swarm: &StandbySwarm) -> Result<
 
 /// Waits until each former worker that is kept has reconnected.
 fn await_kept(context: &mut CommandContext, plan: &ResumePlan) -> Result<(), Failure> {
-    let mut progress = Progress::new(context.out.json);
+    let mut progress = Progress::new(&context.ui, false);
     let deadline = monotonic() + RECONNECT_WAIT;
     for kept in &plan.kept {
         let is_back = |node: &Node| node.id == kept.id && node.status.state == NodeState::Ready;
-        let name = clean(&kept.description.hostname);
+        let name = &kept.description.hostname;
         while !nodes(context)?.iter().any(is_back) {
             if monotonic() > deadline {
                 return Err(Failure::refused(Code::DeadlineExceeded, format!("{name} has not reconnected")).with_hint(
@@ -339,10 +329,7 @@ fn remind_of_dns(context: &mut CommandContext, standby: &Standby) -> Result<(), 
     let hosts: BTreeSet<_> = nodes.iter().filter(|node| https::is_entry(&settings, node)).map(host).collect();
     if hosts.iter().any(|host| !standby.former_hosts.contains(*host)) {
         let target = context.client.https_status(false, context.timeout)?.dns_target();
-        warn(
-            context.out.json,
-            &format!("the entry nodes have new addresses; point the DNS records of the sites to {target}"),
-        );
+        context.ui.warn(&format!("the entry nodes have new addresses; point the DNS records of the sites to {target}"));
     }
     Ok(())
 }

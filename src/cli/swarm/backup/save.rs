@@ -15,8 +15,8 @@ use skep_consensus::backup::{Summary, Writer};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::{Output, warn};
 use skep_deploy::command::passphrase::Passphrase;
+use skep_deploy::command::ui::Ui;
 use skep_transport::client;
 
 pub const WITHOUT_IMAGES: &str = "a backup holds only the names of pushed images; push them again after a restore";
@@ -27,15 +27,15 @@ pub fn is_stream(file: &Path) -> bool {
 }
 
 /// Runs `skep backup save`.
-pub fn run(common: &Common, args: &SaveArgs, out: Output) -> Ended {
+pub fn run(common: &Common, args: &SaveArgs, ui: &Ui) -> Ended {
     let attempted = || format!("cannot save a backup to {}", shown(&args.file));
-    save(common, args, out).map_err(|failure| failure.while_attempting(attempted))
+    save(common, args, ui).map_err(|failure| failure.while_attempting(attempted))
 }
 
-fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
+fn save(common: &Common, args: &SaveArgs, ui: &Ui) -> Ended {
     let passphrase = Passphrase::read(&args.passphrase)?;
     if let Some(Passphrase { warning: Some(warning), .. }) = &passphrase {
-        warn(out.json, warning);
+        ui.warn(warning);
     }
     if is_stream(&args.file) && io::stdout().is_terminal() {
         return Err(Failure::refused(Code::InvalidArgument, "standard output is a terminal")
@@ -55,10 +55,10 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
             .with_hint("add `--passphrase-file FILE`, or `--unencrypted` if you protect the backup in another way"));
     }
 
-    let mut context = CommandContext::open(common, Output::new(Box::new(io::sink()), out.json))?;
+    let mut context = CommandContext::open(common, ui)?;
     // The images are read only for a warning, so an error must not fail the backup.
     if context.client.images(true, common.timeout).is_ok_and(|images| !images.is_empty()) {
-        warn(out.json, WITHOUT_IMAGES);
+        ui.warn(WITHOUT_IMAGES);
     }
     let stream = context.client.backup(common.stale, common.timeout)?;
     let info = stream.info().clone();
@@ -75,20 +75,20 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
 
     let report = saved(&info, &summary, args, passphrase.is_some());
     if is_stream(&args.file) {
-        let _ = writeln!(io::stderr(), "{report}");
-    } else if out.json {
-        out.document(&report)?;
+        ui.notify(&report, report.to_string());
     } else {
-        out.line(&format!(
-            "saved revision {} of swarm {} to {} ({} bytes, {})",
-            info.revision,
-            info.cluster_id,
-            args.file.display(),
-            summary.bytes,
-            if passphrase.is_some() { "encrypted" } else { "not encrypted" }
-        ))?;
+        ui.report(
+            &report,
+            format!(
+                "saved revision {} of swarm {} to {} ({} bytes, {})",
+                info.revision,
+                info.cluster_id,
+                args.file.display(),
+                summary.bytes,
+                if passphrase.is_some() { "encrypted" } else { "not encrypted" }
+            ),
+        )?;
     }
-    out.flush()?;
     Ok(Exit::Done)
 }
 

@@ -17,9 +17,7 @@ use skep_base::types::workload::volumes::{Claim, path_of};
 use skep_base::types::{Code, NodeId, Timestamp};
 use skep_deploy::command::backup_jobs::list_copies;
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::progress::Progress;
 use skep_manager::volumes::replicas;
 use skep_manager::volumes::tied::overlap;
@@ -98,7 +96,7 @@ pub fn find(
     let claims = context.client.records::<Claim>("", false, context.timeout)?;
     let claims: Vec<Claim> = claims.into_iter().map(|stored| stored.value).filter(|claim| !claim.is_place()).collect();
     if let Some(name) = without.iter().find(|name| claims.iter().all(|claim| claim.name != **name)) {
-        return Err(Failure::refused(Code::NotFound, format!("no volume has the name {}", clean(name)))
+        return Err(Failure::refused(Code::NotFound, format!("no volume has the name {name}"))
             .with_hint("`skep volume ls` lists them"));
     }
     let states = context.client.records::<BackupState>("", false, context.timeout)?;
@@ -155,7 +153,7 @@ pub fn find(
         let copies: Vec<_> =
             replicas::all(service).iter().filter_map(|name| volumes.get(name)).map(LostVolume::copy).collect();
         if let Some(warning) = pick::set_warning(&service.spec.annotations.name, &copies) {
-            warn(context.out.json, &warning);
+            context.ui.warn(&warning);
         }
     }
     Ok(volumes)
@@ -189,8 +187,8 @@ fn newest_copy(
     name: &str,
     state: Option<&BackupState>,
 ) -> Result<Option<GoodCopy>, Failure> {
-    let mut progress = Progress::new(context.out.json);
-    progress.show(&format!("looking for backups of {}", clean(name)), Vec::new);
+    let mut progress = Progress::new(&context.ui, false);
+    progress.show(&format!("looking for backups of {name}"), Vec::new);
     let listed = list_copies(context, &Part::of_claim(name));
     progress.clear();
     let mut copies = pick::oldest_first(listed.map_err(|failure| with_skip_hint(failure, name))?);
@@ -198,8 +196,7 @@ fn newest_copy(
     let mut lineages = std::iter::once(&standby.lineage).chain(&standby.ancestors);
     let own = lineages.find_map(|lineage| copies.iter().rfind(|copy| copy.lineage == *lineage));
     if own.is_none() && state.is_some_and(|state| state.last_good.is_some()) {
-        let why =
-            format!("{} has been saved, but the repository lists no backup that belongs to this swarm", clean(name));
+        let why = format!("{name} has been saved, but the repository lists no backup that belongs to this swarm");
         return Err(with_skip_hint(Failure::refused(Code::NotFound, why).with_hint("check the repository"), name));
     }
 
@@ -219,7 +216,7 @@ fn newest_copy(
         ));
     }
     for warning in warnings {
-        warn(context.out.json, &clean(&warning));
+        context.ui.warn(&warning);
     }
     Ok(own.cloned())
 }
@@ -282,7 +279,7 @@ fn check_collisions(volumes: &LostVolumes) -> Result<(), Failure> {
 /// Adds to the failure's hint that `--without` skips the volume with this name.
 fn with_skip_hint(failure: Failure, name: &str) -> Failure {
     let separator = if failure.hint.is_empty() { "" } else { "; " };
-    let hint = format!("{}{separator}--without {} passes over the volume", failure.hint, clean(&quoted(name)));
+    let hint = format!("{}{separator}--without {} passes over the volume", failure.hint, quoted(name));
     failure.with_hint(hint)
 }
 

@@ -10,7 +10,6 @@ use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::volumes::VolumeSummary;
 use skep_base::types::{Code, NodeId, Role};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::stack::NODE_CONSTRAINT;
 use skep_manager::backup::standby::check_not_living;
@@ -204,7 +203,7 @@ impl StandbySwarm {
             return Ok(only.id);
         }
 
-        let name = clean(&former.name);
+        let name = &former.name;
         let why = match self.users(former).find(|service| !nodes.iter().any(|node| can_run(service, node))) {
             Some(service) => format!("no node suits {}, which has volumes on {name}", service.spec.annotations.name),
             None => format!("no node suits the services with volumes on {name}"),
@@ -249,12 +248,12 @@ fn named<'a>(nodes: &'a [Node], reference: &str, none: &str) -> Result<&'a Node,
     match (found.next(), found.next()) {
         (Some(node), None) => Ok(node),
         (None, _) => Err(not_found(none, reference)),
-        _ => Err(Failure::usage(format!("several nodes have the name {}", clean(reference))).with_hint("give its id")),
+        _ => Err(Failure::usage(format!("several nodes have the name {reference}")).with_hint("give its id")),
     }
 }
 
 fn not_found(none: &str, reference: &str) -> Failure {
-    Failure::refused(Code::NotFound, format!("{none} has the name or id {}", clean(reference)))
+    Failure::refused(Code::NotFound, format!("{none} has the name or id {reference}"))
         .with_hint("`skep node ls` lists the nodes")
 }
 

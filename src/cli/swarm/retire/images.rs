@@ -11,14 +11,13 @@ use skep_base::types::workload::pushed::{PushedImage, Version};
 use skep_base::types::workload::stream::Message;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Failure, refusal};
-use skep_deploy::command::output::progress;
 use skep_deploy::images::upload;
 use skep_transport::client::of_manager;
 
 pub fn hand_over(context: &mut CommandContext, retiring: NodeId) -> Result<(), Failure> {
     let images = context.client.records::<PushedImage>("", false, context.timeout)?;
     if !images.is_empty() {
-        progress(context.out.json, "making sure that the other managers have the pushed images");
+        context.ui.note("making sure that the other managers have the pushed images");
     }
     for image in images {
         let PushedImage { name, versions } = image.value;

@@ -34,11 +34,10 @@ use skep_base::types::size::binary_size;
 use skep_base::types::workload::volumes::{Claim, path_of};
 use skep_base::types::{Code, Kind, Object};
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure, refusal};
 use skep_deploy::command::nodes::{member_reports, resolve_self};
-use skep_deploy::command::output::{progress, warn};
-use skep_deploy::command::{live_data, question, several};
+use skep_deploy::command::ui::Text;
+use skep_deploy::command::{live_data, several};
 use skep_manager::control::even_managers;
 
 mod checks;
@@ -66,13 +65,12 @@ struct Plan {
 
 /// `skep node retire`.
 pub fn retire(context: &mut CommandContext, args: &RetireArgs) -> Ended {
-    let attempted = || format!("cannot retire node {}", clean(&args.node));
+    let attempted = || format!("cannot retire node {}", args.node);
     check_and_run(context, args).map_err(|failure| failure.while_attempting(attempted))
 }
 
 fn check_and_run(context: &mut CommandContext, args: &RetireArgs) -> Ended {
     context.stale = false;
-    let json = context.out.json;
     let node = match find(context, &args.node) {
         Err(failure) if failure.code == Code::NotFound.name() => return report_gone(context, &args.node, failure),
         found => found?,
@@ -88,16 +86,11 @@ fn check_and_run(context: &mut CommandContext, args: &RetireArgs) -> Ended {
         if view.member().is_some() {
             reminders.extend(even_managers(other_managers));
         }
-        progress(json, &describe(&view, &plan, &reminders));
+        context.ui.note(describe(&view, &plan, &reminders));
         for warning in checks::warnings(&view, &plan.baseline) {
-            warn(json, &warning);
+            context.ui.warn(&warning);
         }
-        question::ask(
-            "A node that was removed can return only as a new one.",
-            args.yes,
-            json,
-            std::io::stdin().lock(),
-        )?;
+        context.ui.confirm("A node that was removed can return only as a new one.", args.yes)?;
         moves = steps::empty(context, &view, plan.moves, &plan.baseline, args.yes).map_err(repeatable)?;
         left_paths = paths_left_on(context, &node).map_err(repeatable)?;
         steps::request_removal(context, &node).map_err(repeatable)?;
@@ -109,27 +102,21 @@ fn check_and_run(context: &mut CommandContext, args: &RetireArgs) -> Ended {
             .push(format!("the machine keeps outdated copies of {paths}, also after a purge; delete them yourself"));
     }
     for reminder in &reminders {
-        warn(json, reminder);
+        context.ui.warn(reminder);
     }
     let name = &node.description.hostname;
-    if json {
-        let moves: Vec<Value> = moves.iter().map(|it| json!({ "volumes": it.names, "node": it.to.hostname })).collect();
-        context.out.document(&json!({ "id": node.id, "name": name, "changed": true, "moves": moves }))?;
-    } else {
-        context.out.line(&format!("node {} is retired", clean(name)))?;
-        context.out.flush()?;
-        progress(
-            json,
-            "hint: its disk still has the former copies of its data; `skep uninstall --purge` there removes skep",
-        );
-    }
+    let moves: Vec<Value> = moves.iter().map(|it| json!({ "volumes": it.names, "node": it.to.hostname })).collect();
+    context.ui.report(
+        &json!({ "id": node.id, "name": name, "changed": true, "moves": moves }),
+        format!("node {name} is retired"),
+    )?;
+    context.ui.hint("its disk still has the former copies of its data; `skep uninstall --purge` there removes skep");
     DONE
 }
 
 /// Fails with every reason against the retirement.
 fn plan(context: &mut CommandContext, view: &View) -> Result<Plan, Failure> {
-    let json = context.out.json;
-    checks::check_up(view).map_err(|failure| several::refuse(vec![failure], json))?;
+    checks::check_up(view).map_err(|failure| several::refuse(vec![failure], &context.ui))?;
     let mut problems = checks::problems(view);
     let mut room = Room::of(view);
     let backups = data::Backups::find(context, view);
@@ -138,7 +125,7 @@ fn plan(context: &mut CommandContext, view: &View) -> Result<Plan, Failure> {
     problems.extend(checks::unpinned_data(view, &covered));
     problems.extend(room.place_others(view, &covered));
     if !problems.is_empty() {
-        return Err(several::refuse(problems, json));
+        return Err(several::refuse(problems, &context.ui));
     }
     Ok(Plan { moves, baseline: view.baseline() })
 }
@@ -150,7 +137,7 @@ fn paths_left_on(context: &mut CommandContext, node: &Node) -> Result<Vec<String
     Ok(left.filter_map(|claim| path_of(&claim.value.name)).map(str::to_owned).collect())
 }
 
-fn describe(view: &View, plan: &Plan, reminders: &[String]) -> String {
+fn describe(view: &View, plan: &Plan, reminders: &[String]) -> Text {
     let name = view.name();
     let mut lines = vec![format!("The plan for node {name}:")];
     for planned in &plan.moves {
@@ -175,7 +162,7 @@ fn describe(view: &View, plan: &Plan, reminders: &[String]) -> String {
     for reminder in reminders {
         lines.push(format!("Note: {reminder}"));
     }
-    lines.iter().map(|line| clean(line)).collect::<Vec<_>>().join("\n")
+    Text::of(lines)
 }
 
 fn find(context: &mut CommandContext, reference: &str) -> Result<Node, Failure> {
@@ -216,10 +203,10 @@ fn report_gone(context: &mut CommandContext, reference: &str, not_found: Failure
         ControlFlow::Continue(())
     });
     let (Ok(()), Some((id, name))) = (read, known) else { return Err(not_found) };
-    match context.out.json {
-        true => context.out.document(&json!({ "id": id, "name": name, "changed": false, "moves": [] }))?,
-        false => context.out.line(&format!("node {} has left the swarm already; nothing was changed", clean(&name)))?,
-    };
+    context.ui.report(
+        &json!({ "id": id, "name": name, "changed": false, "moves": [] }),
+        format!("node {name} has left the swarm already; nothing was changed"),
+    )?;
     DONE
 }
 

@@ -16,9 +16,7 @@ use skep_base::types::object::{Availability, Node};
 use skep_base::types::workload::volumes::paths::quoted;
 use skep_base::types::{Code, Kind, ObjectId};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{Exit, Failure};
-use skep_deploy::command::output::progress;
 use skep_deploy::wait::{WaitOptions, Waiter};
 use skep_transport::client::ClientError;
 
@@ -39,7 +37,7 @@ pub fn empty(
         move_data(context, view, planned, may_replace || !planned.replaced.is_empty(), baseline)?;
     }
 
-    progress(context.out.json, &clean(&format!("draining {name}")));
+    context.ui.note(format!("draining {name}"));
     update(context, &view.node, Some(Availability::Drain), baseline)?;
     // A deploy may have pinned new data to the node while it still took tasks.
     let now = View::read(context, view.node.id)?;
@@ -68,7 +66,7 @@ pub fn request_removal(context: &mut CommandContext, node: &Node) -> Result<(), 
     if let Some(volume) = volumes.iter().find(|volume| volume.claim.node == node.id) {
         return Err(Failure::refused(Code::Aborted, format!("{} was pinned to it meanwhile", volume.claim.name)));
     }
-    progress(context.out.json, &clean(&format!("removing {}", node.description.hostname)));
+    context.ui.note(format!("removing {}", node.description.hostname));
     context.client.write(Write::RemoveNode { node: node.id.to_string(), force: true }, context.timeout)?;
     Ok(())
 }
@@ -115,7 +113,7 @@ fn move_data(
     baseline: &Baseline,
 ) -> Result<(), Failure> {
     let name = &planned.names[0];
-    progress(context.out.json, &clean(&format!("moving {} to {}", planned.names.join(", "), planned.to.hostname)));
+    context.ui.note(format!("moving {} to {}", planned.names.join(", "), planned.to.hostname));
     relocate::move_to(context, name, &planned.to, may_replace)
         .map_err(|failure| Failure { message: format!("cannot move {name}: {}", failure.message), ..failure })?;
     let services = view.services.summaries.iter().map(|summary| &summary.service);

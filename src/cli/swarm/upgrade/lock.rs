@@ -17,7 +17,6 @@ use skep_base::types::{Code, Kind, Object};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::nodes::member_reports;
-use skep_deploy::command::output::warn;
 
 pub struct Lock {
     holder: String,
@@ -83,7 +82,7 @@ impl Lock {
             Ok(context.client.write(remove, context.timeout).map(drop)?)
         });
         if let Err(failure) = removed {
-            warn(context.out.json, &format!("the config {NAME} stays until the next run here: {}", failure.message));
+            context.ui.warn(&format!("the config {NAME} stays until the next run here: {}", failure.message));
         }
     }
 

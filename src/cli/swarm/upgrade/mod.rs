@@ -43,8 +43,8 @@ use skep_daemon::setup::BACKUP_DIR;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::{CommandContext, SYSTEM_DATA_DIR};
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{progress, table, warn};
 use skep_deploy::command::several::refuse;
+use skep_deploy::command::ui::Text;
 use skep_manager::volumes::given;
 
 mod install;
@@ -85,9 +85,8 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
     if !is_remote && !rustix::process::geteuid().is_root() {
         return Err(Failure::refused(Code::PermissionDenied, "it needs root").with_hint("run the command with sudo"));
     }
-    let json = context.out.json;
     let backup_dir = if is_remote { users_backup_dir()? } else { PathBuf::from(BACKUP_DIR) };
-    let mut sources = Sources::new(&args.sources, json)?;
+    let mut sources = Sources::new(&args.sources, &context.ui)?;
     let lock = Lock::of_machine(context)?;
     let swarm = Swarm::read(context)?;
     lock.check(context)?;
@@ -95,13 +94,13 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
     let managers = if args.hosts.is_empty() { logins::managers(context) } else { Vec::new() };
     let mut survey = Survey::default();
     if !is_remote {
-        survey.add_this_machine(&mut sources, json);
+        survey.add_this_machine(&mut sources, &context.ui);
     }
     for host in &managers {
-        survey.add_of_context(host, &swarm, &mut sources, json);
+        survey.add_of_context(host, &swarm, &mut sources, &context.ui);
     }
     for host in &args.hosts {
-        survey.add_named(host, &mut sources, json);
+        survey.add_named(host, &mut sources, &context.ui);
     }
     let version = survey.version()?;
     let binary_bytes = survey.largest_binary_bytes();
@@ -114,18 +113,15 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         Ok(plan) if problems.is_empty() => plan,
         planned => {
             problems.extend(planned.err().into_iter().flatten());
-            return Err(refuse(problems, json));
+            return Err(refuse(problems, &context.ui));
         }
     };
     for warning in &plan.warnings {
-        warn(json, warning);
+        context.ui.warn(warning);
     }
     let mut report =
         json!({ "version": version, "backup": null, "feature_level": swarm.level, "nodes": rows(&plan, DONE_STATE) });
-    if !json {
-        context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
-        context.out.flush()?;
-    }
+    context.ui.print(Text::table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
     if args.dry_run {
         return conclude(context, &report, "dry run: all checks have passed; nothing was changed");
     }
@@ -148,14 +144,9 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         run.await_named_volumes(&plan);
     }
     report = json!({ "version": version, "backup": backup, "feature_level": level, "nodes": rows(&plan, DONE_STATE) });
-    if !json {
-        context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
-    }
+    context.ui.print(Text::table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
     if let Err(failure) = outcome {
-        if json {
-            context.out.document(&report)?;
-        }
-        context.out.flush()?;
+        context.ui.print_json(&report)?;
         let hint = if failure.hint.is_empty() { String::new() } else { format!("{}; then ", failure.hint) };
         return Err(failure.with_hint(format!("{hint}repeat this command, which skips the nodes that are done")));
     }
@@ -215,7 +206,7 @@ fn save_backup(
     if number > 1 {
         text.push_str(&format!("\nthe backup from before the first run stays: {}", path(1).display()));
     }
-    progress(context.out.json, &text);
+    context.ui.note(Text::block(&text));
     Ok(file)
 }
 
@@ -239,10 +230,7 @@ fn rows(plan: &Plan, done: &str) -> Vec<Value> {
 }
 
 fn conclude(context: &mut CommandContext, report: &Value, text: &str) -> Ended {
-    match context.out.json {
-        true => context.out.document(report)?,
-        false => context.out.text(&format!("{text}\n"))?,
-    };
+    context.ui.report(report, Text::block(text))?;
     DONE
 }
 

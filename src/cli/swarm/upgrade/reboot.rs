@@ -20,9 +20,9 @@ use skep_base::types::NodeId;
 use skep_base::types::api::ReportedState;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{progress, table, warn};
 use skep_deploy::command::pinned;
 use skep_deploy::command::several;
+use skep_deploy::command::ui::{Text, Ui};
 
 #[derive(Clone, Debug, Args)]
 pub struct RebootArgs {
@@ -41,18 +41,17 @@ pub fn reboot(context: &mut CommandContext, args: &RebootArgs) -> Ended {
 }
 
 fn check_and_run(context: &mut CommandContext, args: &RebootArgs) -> Ended {
-    let json = context.out.json;
     let lock = Lock::of_machine(context)?;
     Swarm::read(context)?;
     lock.check(context)?;
-    let (targets, candidates, mut problems) = look_at_machines(args, json);
+    let (targets, candidates, mut problems) = look_at_machines(args, &context.ui);
     // Again, because the machines may have taken minutes.
     let swarm = Swarm::read(context)?;
     let mut plan = match plan::plan_reboot(&swarm, &candidates) {
         Ok(plan) if problems.is_empty() => plan,
         planned => {
             problems.extend(planned.err().into_iter().flatten());
-            return Err(several::refuse(problems, json));
+            return Err(several::refuse(problems, &context.ui));
         }
     };
     let has_manager = plan.steps.iter().any(|step| step.member.seat != Seat::Worker);
@@ -62,14 +61,11 @@ fn check_and_run(context: &mut CommandContext, args: &RebootArgs) -> Ended {
         plan.warnings.push("this machine will be locked after its reboot; run `skep unlock` on it then".to_owned());
     }
     for warning in &plan.warnings {
-        warn(json, warning);
+        context.ui.warn(warning);
     }
     let pending = plan.pending();
     pinned::report(context, |volume| pending.contains(&volume.claim.node), "its tasks wait while that machine reboots");
-    if !json {
-        context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
-        context.out.flush()?;
-    }
+    context.ui.print(Text::table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
     if args.dry_run {
         let report = json!({ "nodes": rows(&plan, DONE_STATE) });
         return conclude(context, &report, "dry run: all checks have passed; nothing was changed");
@@ -87,29 +83,25 @@ fn check_and_run(context: &mut CommandContext, args: &RebootArgs) -> Ended {
         reboot_node(run, target, id, progress, key)
     });
     run.last_look(&mut plan, false);
-    match json {
-        true => context.out.document(&json!({ "nodes": rows(&plan, DONE_STATE) }))?,
-        false => context.out.text(&table(&COLUMNS, &rows(&plan, DONE_STATE)))?,
-    };
-    context.out.flush()?;
+    context.ui.report(&json!({ "nodes": rows(&plan, DONE_STATE) }), Text::table(&COLUMNS, &rows(&plan, DONE_STATE)))?;
     outcome.map_err(|failure| with_rest(failure, &plan, &candidates))?;
     let Some((index, _)) = plan.steps.iter().find(|step| step.is_last).and_then(|step| step.host.as_ref()) else {
-        progress(json, "the machines are back, and the services run");
+        context.ui.note("the machines are back, and the services run");
         return DONE;
     };
-    progress(json, "this machine reboots now, and nothing waits for it; when it is back, run `skep status`");
+    context.ui.note("this machine reboots now, and nothing waits for it; when it is back, run `skep status`");
     targets[*index].reboot()?;
     DONE
 }
 
 /// The two lists have the same order, and lack the machines that are among the problems.
-fn look_at_machines(args: &RebootArgs, json: bool) -> (Vec<Target<'_>>, Vec<Candidate>, Vec<Failure>) {
+fn look_at_machines<'a>(args: &'a RebootArgs, ui: &Ui) -> (Vec<Target<'a>>, Vec<Candidate>, Vec<Failure>) {
     let own_boot = Boot::of_this_machine();
     let mut targets = Vec::new();
     let mut candidates = Vec::new();
     let mut problems = Vec::new();
     for host in &args.hosts {
-        let opened = Target::open(Some(host.as_str()).filter(|host| *host != "self"), json);
+        let opened = Target::open(Some(host.as_str()).filter(|host| *host != "self"), ui);
         match opened.and_then(|target| Ok((target.look()?, target))) {
             Ok((found, target)) => {
                 let is_local = host == "self" || found.boot == own_boot;

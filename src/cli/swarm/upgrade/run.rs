@@ -17,9 +17,7 @@ use skep_base::types::api::Admin;
 use skep_base::types::workload::survey::Query;
 use skep_base::types::{Code, NodeId};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::progress;
 
 pub struct Run<'a> {
     context: &'a mut CommandContext,
@@ -73,14 +71,14 @@ impl<'a> Run<'a> {
         mut take: impl FnMut(&mut Self, &Target<'_>, NodeId, &mut Progress) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.lock.hold(self.context)?;
-        progress(self.context.out.json, &format!("Ctrl-C stops the {noun} after the node whose turn it is"));
+        self.context.ui.note(format!("Ctrl-C stops the {noun} after the node whose turn it is"));
         let mut outcome = Ok(());
         while outcome.is_ok() && !plan.pending().is_empty() {
             outcome = self.wait("the swarm", true, Swarm::read).and_then(|swarm| {
                 let index = plan.next(&swarm).expect("a step is pending");
                 let step = &mut plan.steps[index];
                 let target = &targets[step.host.as_ref().expect("a pending step has a machine").0];
-                let stopped = format!("the {noun} has stopped at {}", clean(&step.member.name));
+                let stopped = format!("the {noun} has stopped at {}", step.member.name);
                 take(self, target, step.member.id, &mut step.progress).map_err(|it| it.while_attempting(|| stopped))
             });
         }
@@ -159,7 +157,7 @@ impl<'a> Run<'a> {
                 return Err(failure);
             }
             if waited >= QUIET && told != failure.message {
-                progress(self.context.out.json, &clean(&format!("{place}: waiting: {}", failure.message)));
+                self.context.ui.note(format!("{place}: waiting: {}", failure.message));
                 told = failure.message;
             }
             std::thread::sleep(POLL.max(waited / 2).min(MAX_POLL));

@@ -7,7 +7,7 @@ use crate::swarm::add::sources::Sources;
 use skep_base::types::NodeId;
 use skep_daemon::setup::VERSION;
 use skep_deploy::command::exit::{Failure, refusal};
-use skep_deploy::command::output::warn;
+use skep_deploy::command::ui::Ui;
 
 /// The machines that have answered, and what is wrong with the others. The first two lists have the same order.
 #[derive(Default)]
@@ -20,24 +20,24 @@ pub struct Survey<'a> {
 impl<'a> Survey<'a> {
     /// Adds the manager on which the command runs. Nobody has named it, so it may only be the place from which machines with
     /// another processor are upgraded.
-    pub fn add_this_machine(&mut self, sources: &mut Sources, json: bool) {
-        if let Err(failure) = Target::open(None, json).and_then(|target| self.add(target, true, sources)) {
-            warn(json, &format!("this machine is left out: {}", failure.message));
+    pub fn add_this_machine(&mut self, sources: &mut Sources, ui: &Ui) {
+        if let Err(failure) = Target::open(None, ui).and_then(|target| self.add(target, true, sources)) {
+            ui.warn(&format!("this machine is left out: {}", failure.message));
         }
     }
 
-    pub fn add_named(&mut self, host: &'a str, sources: &mut Sources, json: bool) {
-        if let Err(failure) = Target::open(Some(host), json).and_then(|target| self.add(target, false, sources)) {
+    pub fn add_named(&mut self, host: &'a str, sources: &mut Sources, ui: &Ui) {
+        if let Err(failure) = Target::open(Some(host), ui).and_then(|target| self.add(target, false, sources)) {
             self.note(host, failure);
         }
     }
 
     /// Adds a manager of the context, which may also name a machine that has left the swarm, or name one twice. The plan refuses
     /// to go on if a node stays without a machine.
-    pub fn add_of_context(&mut self, host: &'a str, swarm: &Swarm, sources: &mut Sources, json: bool) {
-        let opened = Target::open(Some(host), json).and_then(|target| Ok((node_of(&target, swarm)?, target)));
+    pub fn add_of_context(&mut self, host: &'a str, swarm: &Swarm, sources: &mut Sources, ui: &Ui) {
+        let opened = Target::open(Some(host), ui).and_then(|target| Ok((node_of(&target, swarm)?, target)));
         match opened {
-            Err(failure) => warn(json, &format!("{host} is left out: {}", failure.message)),
+            Err(failure) => ui.warn(&format!("{host} is left out: {}", failure.message)),
             Ok((node, _)) if self.has(node) => {}
             Ok((_, target)) => {
                 if let Err(failure) = self.add(target, false, sources) {

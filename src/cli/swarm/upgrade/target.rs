@@ -13,6 +13,7 @@ use skep_base::types::api::ReportedState;
 use skep_base::types::{ClusterId, Index, NodeId};
 use skep_daemon::setup::PACKAGED_BINARY;
 use skep_deploy::command::exit::{Exit, Failure, refusal};
+use skep_deploy::command::ui::Ui;
 use skep_deploy::command::unlock_key::read_unseen;
 
 pub struct Target<'a> {
@@ -94,14 +95,14 @@ impl Status {
 
 impl<'a> Target<'a> {
     /// Logs in, and checks sudo. Without a destination it is this machine.
-    pub fn open(destination: Option<&'a str>, json: bool) -> Result<Self, Failure> {
+    pub fn open(destination: Option<&'a str>, ui: &Ui) -> Result<Self, Failure> {
         let judge = |answer: &str| match answer.contains(" systemd ") {
             true => Machine::of(answer),
             false => Err(not_installed()),
         };
         let (host, machine) = match destination {
-            Some(destination) => Host::log_in(destination, json, Logins::Shared, PROBE, judge)?,
-            None => (Host::local(json), judge(&Host::local(json).ask(PROBE, b"")?)?),
+            Some(destination) => Host::log_in(destination, ui, Logins::Shared, PROBE, judge)?,
+            None => (Host::local(ui), judge(&Host::local(ui).ask(PROBE, b"")?)?),
         };
         Self::of(host, machine)
     }
@@ -110,7 +111,8 @@ impl<'a> Target<'a> {
     pub fn of(host: Host<'a>, machine: Machine) -> Result<Self, Failure> {
         let mut password = Zeroizing::default();
         if machine.access == Access::Password {
-            password = read_unseen(&format!("password for sudo on {}", host.destination), MAX_PASSWORD_BYTES)?;
+            password =
+                read_unseen(&host.ui, &format!("password for sudo on {}", host.destination), MAX_PASSWORD_BYTES)?;
             password.retain(|byte| *byte != b'\n');
             password.push(b'\n');
         }

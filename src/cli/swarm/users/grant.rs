@@ -7,7 +7,6 @@ use skep_base::types::user::{self, User, UserRole};
 use skep_base::types::workload::https::route::syntax::Inherited;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 
 /// The value of `--host`.
 #[derive(Clone, Debug)]
@@ -94,6 +93,6 @@ pub fn warn_of_orphans(context: &mut CommandContext, mut patterns: BTreeSet<Stri
             "these previews stay, and no deployer has their pattern: {}; `skep stack rm --volumes STACK` removes one",
             orphans.join(", ")
         );
-        warn(context.out.json, &text);
+        context.ui.warn(&text);
     }
 }

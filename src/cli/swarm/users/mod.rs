@@ -27,12 +27,11 @@ use skep_base::types::workload::addresses::is_public;
 use skep_base::types::{Code, Expect, Kind, Object, ObjectId, Timestamp};
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::{CommandContext, unexpected};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::remote::{Context, MAX_MANAGERS, UserKey};
 use skep_deploy::command::steps::milliseconds;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::command::{address, parse, several};
 use skep_deploy::stack::stack_labels;
 use skep_manager::users::fields::reaches_node;
@@ -116,9 +115,7 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
         let removal = context.client.remove_record::<User>(name, None, context.timeout);
         let written = removal.map_err(|error| write_failure(error, LIST_HINT))?;
         // Standard output keeps the id, which scripts may read.
-        if !context.out.json {
-            tell(&clean(&format!("removed user {name}")));
-        }
+        context.ui.note(format!("removed user {name}"));
         grant::warn_of_orphans(context, stack_patterns);
         Ok(Some(Written { id, ..written }))
     })
@@ -203,20 +200,17 @@ fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> End
     let has_patterns_or_hosts = users.clone().any(User::has_patterns_or_hosts);
     let previews = if has_patterns_or_hosts { grant::previews(context)? } else { Vec::new() };
     let format = format.unless_plain_table();
-    if context.out.json || format.is_some() {
-        let mut documents = Vec::new();
-        for user in users {
-            let mut document = document(user, now);
-            document["previews"] = json!(grant::stacks_of(&previews, &user.stack_patterns));
-            documents.push(document);
-        }
-        if let Some(format) = format {
-            return format.print_documents(&mut context.out, &documents);
-        }
-        context.out.document(&Value::Array(documents))?;
-    } else if is_quiet {
-        let names: String = users.map(|user| clean(&user.name) + "\n").collect();
-        context.out.text(&names)?;
+    let mut documents = Vec::new();
+    for user in users.clone() {
+        let mut document = document(user, now);
+        document["previews"] = json!(grant::stacks_of(&previews, &user.stack_patterns));
+        documents.push(document);
+    }
+    if let Some(format) = format {
+        return format.print_documents(&context.ui, &documents);
+    }
+    let text = if is_quiet {
+        Text::of(users.map(|user| &user.name))
     } else {
         let mut columns = vec![("NAME", "name"), ("ROLE", "role"), ("STACKS", "stacks")];
         if has_patterns_or_hosts {
@@ -224,8 +218,9 @@ fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> End
         }
         columns.push(("EXPIRES", "expires"));
         let rows: Vec<Value> = users.map(|user| row(user, &previews, now)).collect();
-        context.out.rows(&columns, &rows)?;
-    }
+        Text::table(&columns, &rows)
+    };
+    context.ui.report(&documents.into(), text)?;
     DONE
 }
 
@@ -296,7 +291,7 @@ fn warn_of_access_to_nodes(context: &mut CommandContext, user: &User) -> Result<
                 let service = &spec.annotations.name;
                 let warning =
                     format!("service {service} reaches its node through {fields}, and {name} may deploy {stack}");
-                warn(context.out.json, &warning);
+                context.ui.warn(&warning);
             }
         }
     }
@@ -318,14 +313,14 @@ struct NewKey {
 impl NewKey {
     /// Generates a key, and a self-signed certificate that is valid for `ttl`.
     fn make(context: &mut CommandContext, args: &KeyArgs, ttl: Duration) -> Result<Self, Failure> {
-        let chosen = chosen_addresses(&args.manager, context.out.json)?;
+        let chosen = chosen_addresses(&args.manager, &context.ui)?;
         let Answer::Members(members) = context.query(QueryKind::Members)? else { return Err(unexpected()) };
         let advertised: Vec<String> = members.into_iter().map(|member| member.addr).take(MAX_MANAGERS).collect();
         if chosen.is_empty()
             && let Some(host) = context.client.manager_host()
             && let Some(warning) = warning_of_private_addresses(&advertised, &host, &args.name)
         {
-            warn(context.out.json, &warning);
+            context.ui.warn(&warning);
         }
         let managers = if chosen.is_empty() { advertised.clone() } else { chosen };
 
@@ -374,32 +369,24 @@ fn warning_of_private_addresses(advertised: &[String], host: &str, user: &str) -
 /// Prints a user's context, which is one line, and says when the user's keys expire.
 fn print_context(context: &mut CommandContext, user: &User, line: &str) -> Ended {
     let now = Timestamp(wall_ms());
-    if context.out.json {
-        let mut document = document(user, now);
-        document["context"] = line.into();
-        context.out.document(&document)?;
-        return DONE;
-    }
-    context.out.line(line)?;
-    context.out.flush()?;
+    let mut document = document(user, now);
+    document["context"] = line.into();
+    context.ui.report(&document, line)?;
     let former = match former_key_expiry(user, now) {
         Some(expires) => format!("; the old key works until {expires}"),
         None => String::new(),
     };
-    tell(&format!(
-        "the key of {} {} expires at {}{former}\nhint: the line holds the key, and cannot be shown again; put it \
-         into SKEP_CONTEXT, or save it with `skep context add`",
-        user.role, user.name, user.expires
-    ));
+    context.ui.note(format!("the key of {} {} expires at {}{former}", user.role, user.name, user.expires));
+    context.ui.hint("the line holds the key, and cannot be shown again; put it into SKEP_CONTEXT, or save it with `skep context add`");
     DONE
 }
 
 /// Checks the values of `--manager`, and adds the default port to those that have none.
-fn chosen_addresses(given: &[String], json: bool) -> Result<Vec<String>, Failure> {
+fn chosen_addresses(given: &[String], ui: &Ui) -> Result<Vec<String>, Failure> {
     if given.len() > MAX_MANAGERS {
         return Err(Failure::usage(format!("a context has at most {MAX_MANAGERS} managers")));
     }
-    given.iter().map(|text| address::complete("--manager", text, Some(address::DEFAULT_PORT), json)).collect()
+    given.iter().map(|text| address::complete("--manager", text, Some(address::DEFAULT_PORT), ui)).collect()
 }
 
 /// Returns the swarm's root certificate in PEM. During a root rotation, the result also holds the next root.

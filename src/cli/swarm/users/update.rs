@@ -10,7 +10,6 @@ use skep_base::types::user::{User, UserRole};
 use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
 
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
@@ -60,16 +59,11 @@ fn update(context: &mut CommandContext, args: &UpdateArgs) -> Ended {
     grant::warn_of_orphans(context, former_patterns);
     if has_other_options {
         let text = "a running preview gets new options with its next deploy; to drop one, remove the preview first";
-        warn(context.out.json, text);
+        context.ui.warn(text);
     }
 
-    if context.out.json {
-        context.out.document(&document(&user, Timestamp(wall_ms())))?;
-        return DONE;
-    }
-    context.out.line(&user.name)?;
-    context.out.flush()?;
-    tell(&format!("user {} is now {}, with the same key", user.name, user.rights()));
+    context.ui.report(&document(&user, Timestamp(wall_ms())), &user.name)?;
+    context.ui.note(format!("user {} is now {}, with the same key", user.name, user.rights()));
     DONE
 }
 

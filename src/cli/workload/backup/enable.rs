@@ -13,11 +13,10 @@ use skep_base::types::labels::schedule::{Schedule, time_zone};
 use skep_base::types::workload::backup::repository::Location;
 use skep_base::types::workload::backup::{BackupSettings, Retention, trial};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::parse;
 use skep_deploy::command::steps::milliseconds;
+use skep_deploy::command::ui::{Text, Ui};
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -73,9 +72,8 @@ enum Setting {
 
 /// Runs `skep backup enable`.
 pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
-    let is_json = context.out.json;
     let stored = context.client.record::<BackupSettings>(BackupSettings::KEY, false, context.timeout)?;
-    let (location, key) = args.read_files(stored.is_some(), is_json)?;
+    let (location, key) = args.read_files(stored.is_some(), &context.ui)?;
     let old_settings = stored.as_ref().map(|stored| stored.value.clone()).unwrap_or_default();
     let mut settings = args.apply(old_settings.clone());
     // The default schedule is chosen when backups are first enabled, and again when the schedule is unset.
@@ -96,8 +94,13 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     let mut node_results = Vec::new();
     if !changes_only_settings {
         let status = context.client.backup_status(false, context.timeout)?;
-        let trial =
-            Trial { location: &location, key: key.as_ref(), limits: settings.limits, is_forced: args.force, is_json };
+        let trial = Trial {
+            location: &location,
+            key: key.as_ref(),
+            limits: settings.limits,
+            is_forced: args.force,
+            ui: context.ui.clone(),
+        };
         node_results = trial.run(context, &status)?;
     }
 
@@ -122,34 +125,33 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
             "backups to {former} END, because a swarm has one destination; those that are there stay, so keep their \
              key; to restore one, or to go back, run `skep backup enable` with that address and key"
         );
-        warn(is_json, &clean(&text));
+        context.ui.warn(&text);
     }
 
     // Show the result.
     let status = context.client.backup_status(false, context.timeout);
     let status =
         status.map_err(|error| Failure::from(error).with_hint("the settings are stored; see `skep backup ls`"))?;
-    if is_json {
-        let mut document = list::document(&status);
-        document["key_created"] = key.is_some_and(|key| key.is_new).into();
-        document["nodes"] = node_results.into();
-        context.out.document(&document)?;
-        return DONE;
-    }
-    context.out.text(&list::join_sections(&[list::summary(&status), list::gaps(&status)]))?;
-    context.out.flush()?;
+    let mut document = list::document(&status);
+    document["key_created"] = key.as_ref().is_some_and(|key| key.is_new).into();
+    document["nodes"] = node_results.into();
+    context.ui.report(&document, Text::sections([list::summary(&status), list::gaps(&status)]))?;
     if let Some(key) = key {
-        tell(&format!(
-            "\nKeep the key ({}), the repository's address and its credentials OUTSIDE the swarm, such as in a\n\
-             password manager. If all machines are lost, nothing can be restored without them.\n",
-            clean(&key.path.to_string_lossy())
-        ));
+        let path = key.path.display();
+        context.ui.note(Text::of([
+            "",
+            &format!(
+                "Keep the key ({path}), the repository's address and its credentials OUTSIDE the swarm, such as in a"
+            ),
+            "password manager. If all machines are lost, nothing can be restored without them.",
+            "",
+        ]));
     }
     let has_new_repository = old_settings.location.shown != settings.location.shown;
     if has_new_repository && !status.is_on_standby {
-        tell("The first backup has begun; `skep backup ls` shows how far it is.");
+        context.ui.note("The first backup has begun; `skep backup ls` shows how far it is.");
     } else {
-        tell("The settings are stored.");
+        context.ui.note("The settings are stored.");
     }
     DONE
 }
@@ -159,9 +161,9 @@ impl EnableArgs {
     /// backups are already enabled.
     ///
     /// If the command names no repository, the key is `None`, and the location has only the new credentials, if any.
-    fn read_files(&self, is_on: bool, is_json: bool) -> Result<(Location, Option<KeyFile>), Failure> {
+    fn read_files(&self, is_on: bool, ui: &Ui) -> Result<(Location, Option<KeyFile>), Failure> {
         if let Some(address) = &self.repository {
-            let location = self.source.location(address, is_json)?;
+            let location = self.source.location(address, ui)?;
             let key_file = KeyFile::read_or_generate(&self.source)?;
             key_file.check_place(self.key_place)?;
             return Ok((location, Some(key_file)));
@@ -176,7 +178,7 @@ impl EnableArgs {
             return Err(Failure::usage("--key-file needs the repository")
                 .with_hint("a repository keeps its key; for a new key, name an empty place for the backups"));
         }
-        Ok((self.source.credentials(is_json)?, None))
+        Ok((self.source.credentials(ui)?, None))
     }
 
     /// Whether a flag sets or unsets a schedule, the time zone, the retention or a limit.

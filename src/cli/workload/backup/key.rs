@@ -16,10 +16,9 @@ use skep_base::types::Code;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::backup::repository::RecoveryKey;
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::tell;
 use skep_deploy::command::sudo;
+use skep_deploy::command::ui::Text;
 
 /// A recovery key, and the path of its file.
 pub struct KeyFile {
@@ -129,11 +128,7 @@ pub fn write_out(context: &mut CommandContext, path: &Path, place: PlaceArgs) ->
     let key = context.client.recovery_key(context.stale, context.timeout)?;
     if is_printed {
         let text = String::from_utf8_lossy(&key.0.0);
-        if context.out.json {
-            context.out.document(&json!({ "key": text }))?;
-        } else {
-            context.out.line(&text)?;
-        }
+        context.ui.report(&json!({ "key": text }), Text::block(&format!("{text}\n")))?;
         return DONE;
     }
 
@@ -141,11 +136,8 @@ pub fn write_out(context: &mut CommandContext, path: &Path, place: PlaceArgs) ->
     file.check_place(place)?;
     file.create()?;
     let shown = path.to_string_lossy();
-    if context.out.json {
-        context.out.document(&json!({ "file": shown }))?;
-    } else {
-        tell(&format!("{} has the recovery key. Keep it OUTSIDE the swarm.", clean(&shown)));
-    }
+    context.ui.print_json(&json!({ "file": shown }))?;
+    context.ui.note(format!("{shown} has the recovery key. Keep it OUTSIDE the swarm."));
     DONE
 }
 

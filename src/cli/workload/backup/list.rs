@@ -13,10 +13,10 @@ use skep_base::types::workload::backup::{Method, Work};
 use skep_base::types::workload::volumes::{is_name, path_of};
 use skep_deploy::command::backup_jobs::{describe_progress, list_copies};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{self, tell, word};
+use skep_deploy::command::objects::word;
+use skep_deploy::command::ui::Text;
 use skep_manager::backup::not_enabled;
 
 /// Runs `skep backup ls` without a name. Shows each part with its last good copy, and then the data that has no backup.
@@ -24,20 +24,18 @@ pub fn parts(context: &mut CommandContext, format: &FormatArg) -> Ended {
     let status = context.client.backup_status(context.stale, context.timeout)?;
     if let Some(format) = format.unless_plain_table() {
         let rows: Vec<_> = status.parts.iter().map(|part| format_row(&status, part)).collect();
-        return format.print_documents(&mut context.out, &rows);
+        return format.print_documents(&context.ui, &rows);
     }
-    if context.out.json {
-        context.out.document(&document(&status))?;
-        return DONE;
-    }
-    let mut warnings = String::new();
+    let mut warnings = Text::new();
     for problem in status.parts.iter().flat_map(|part| &part.problems) {
         // The section on data without a backup has the hint.
         let hint = if problem.kind == ProblemKind::Unsaved { None } else { problem.hint.as_ref() };
-        warnings += &with_hint(&format!("warning: {}", problem.text), hint);
+        warnings.append(&with_hint(&format!("warning: {}", problem.text), hint));
     }
-    let sections = [summary(&status), table(&status), warnings, notes(&status) + &tried::notes(&status), gaps(&status)];
-    context.out.text(&join_sections(&sections))?;
+    let mut all_notes = notes(&status);
+    all_notes.append(&tried::notes(&status));
+    let sections = [summary(&status), table(&status), warnings, all_notes, gaps(&status)];
+    context.ui.report(&document(&status), Text::sections(sections))?;
     DONE
 }
 
@@ -60,25 +58,21 @@ pub fn copies(context: &mut CommandContext, name: &str, format: &FormatArg) -> E
 
     if let Some(format) = format.unless_plain_table() {
         let rows: Vec<_> = copies.iter().map(|copy| copy_row(&status, copy)).collect();
-        return format.print_documents(&mut context.out, &rows);
+        return format.print_documents(&context.ui, &rows);
     }
 
     let name = listed_part.map_or(name, |listed_part| listed_part.name.as_str());
     let repository = repository_address(&settings.location.shown, &part);
-    if context.out.json {
-        let copies: Vec<_> = copies.iter().map(|copy| copy_row(&status, copy)).collect();
-        context.out.document(&json!({ "name": name, "part": part, "repository": repository, "copies": copies }))?;
-        return DONE;
-    }
-
-    tell(&format!("Repository: {}", clean(&repository)));
-    context.out.text(&copies_table(&status, &part, &copies))?;
+    context.ui.note(format!("Repository: {repository}"));
+    let mut text = copies_table(&status, &part, &copies);
     if let Some(newest_copy) = copies.last()
         && let Some(loss) = newest_copy.loss
         && loss.is_recent(status.now)
     {
-        context.out.line(&clean(&format!("note: {}", loss.describe(name))))?;
+        text.line(format!("note: {}", loss.describe(name)));
     }
+    let copies: Vec<_> = copies.iter().map(|copy| copy_row(&status, copy)).collect();
+    context.ui.report(&json!({ "name": name, "part": part, "repository": repository, "copies": copies }), text)?;
     DONE
 }
 
@@ -90,7 +84,7 @@ fn repository_address(base_address: &str, part: &Part) -> String {
 }
 
 /// Returns the table of a part's good copies.
-fn copies_table(status: &BackupStatus, part: &Part, copies: &[GoodCopy]) -> String {
+fn copies_table(status: &BackupStatus, part: &Part, copies: &[GoodCopy]) -> Text {
     let row = |copy: &GoodCopy| {
         let method = if *part == Part::swarm() { None } else { Some(copy.method) };
         let is_of_this_swarm = copy.lineage == status.lineage;
@@ -121,13 +115,7 @@ fn copies_table(status: &BackupStatus, part: &Part, copies: &[GoodCopy]) -> Stri
         columns.push(("CONTENTS", "contents"));
     }
     let rows: Vec<_> = copies.iter().map(row).collect();
-    output::table(&columns, &rows)
-}
-
-/// Joins the sections that are not empty, with a blank line between them. Each section ends with a newline.
-pub fn join_sections(sections: &[String]) -> String {
-    let filled: Vec<_> = sections.iter().map(String::as_str).filter(|section| !section.is_empty()).collect();
-    filled.join("\n")
+    Text::table(&columns, &rows)
 }
 
 /// Returns the output of `skep backup ls --json`.
@@ -236,9 +224,9 @@ pub fn copy_row(status: &BackupStatus, copy: &GoodCopy) -> Value {
 }
 
 /// Returns the lines that show the settings, or that say that backups are off.
-pub fn summary(status: &BackupStatus) -> String {
+pub fn summary(status: &BackupStatus) -> Text {
     let Some(settings) = &status.settings else {
-        return "Backups are off. `skep backup enable REPOSITORY --key-file FILE` would save:\n".to_owned();
+        return "Backups are off. `skep backup enable REPOSITORY --key-file FILE` would save:".into();
     };
     let schedule = format!(
         "{} ({}); check at {}",
@@ -263,10 +251,10 @@ pub fn summary(status: &BackupStatus) -> String {
         ("Standby:", standby.to_owned()),
     ];
 
-    let mut section = String::new();
+    let mut section = Text::new();
     for (label, value) in lines {
         if !value.is_empty() {
-            section += &format!("{label:12}{}\n", clean(&value));
+            section.line(format!("{label:12}{value}"));
         }
     }
     section
@@ -274,7 +262,7 @@ pub fn summary(status: &BackupStatus) -> String {
 
 /// Returns the section that lists the volumes and paths without a backup, each with the reason. Entries that the user
 /// has excluded on purpose, or that have nothing to save, come last.
-pub fn gaps(status: &BackupStatus) -> String {
+pub fn gaps(status: &BackupStatus) -> Text {
     let mut gaps = Vec::new();
     for part in &status.parts {
         if let Some(gap) = &part.gap {
@@ -282,18 +270,18 @@ pub fn gaps(status: &BackupStatus) -> String {
         }
     }
     if gaps.is_empty() {
-        return String::new();
+        return Text::new();
     }
     // `false` sorts before `true`, so the harmless entries come last.
     gaps.order_by_key(|(_, gap)| gap.reason.is_harmless());
 
-    let mut section = "Without a backup:\n".to_owned();
+    let mut section = Text::from("Without a backup:");
     for (part, gap) in gaps {
         let last_saved = part.last_good().map(|copy| format!(" (last saved {})", ago(copy.time, status.now)));
         let text = format!("{}{}: {}", part.name, last_saved.unwrap_or_default(), gap.message);
         let hint = if gap.reason.is_harmless() { None } else { gap.hint.as_ref() };
         for line in with_hint(&text, hint).lines() {
-            section += &format!("  {line}\n");
+            section.line(format!("  {line}"));
         }
     }
     section
@@ -325,7 +313,7 @@ fn contents(copy: &GoodCopy) -> Option<String> {
 
 /// Returns the `note:` lines of `skep backup ls`. A note says that a part is saved only daily, that a symbolic link was
 /// saved with a wrong target, that a recipe has failed, or that data was recently lost.
-fn notes(status: &BackupStatus) -> String {
+fn notes(status: &BackupStatus) -> Text {
     let mut notes = Vec::new();
     for part in status.saved() {
         if let Some(cost) = part.daily_because {
@@ -350,11 +338,11 @@ fn notes(status: &BackupStatus) -> String {
             notes.push(loss.describe(&part.name));
         }
     }
-    notes.iter().map(|note| with_hint(&format!("note: {note}"), None)).collect()
+    Text::of(notes.iter().map(|note| format!("note: {note}")))
 }
 
 /// Returns the table of the parts that are saved. While backups are off, it has only the first three columns.
-fn table(status: &BackupStatus) -> String {
+fn table(status: &BackupStatus) -> Text {
     let mut columns = vec![
         ("NAME", "name"),
         ("NODE", "node"),
@@ -371,7 +359,7 @@ fn table(status: &BackupStatus) -> String {
     }
     let shown_columns = if status.settings.is_some() { &columns[..] } else { &columns[..3] };
     let rows: Vec<_> = status.saved().map(|part| table_row(status, part)).collect();
-    output::table(shown_columns, &rows)
+    Text::table(shown_columns, &rows)
 }
 
 /// Returns the cells of one part's row in the table of `skep backup ls`.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
+use serde_json::json;
 use skep_base::types::Code;
 use skep_base::types::workload::backup::repository::Part;
 use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
@@ -21,11 +22,9 @@ use skep_base::types::workload::volumes::{path_name, path_of};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{Output, tell};
-use skep_deploy::command::question;
+use skep_deploy::command::ui::{Text, Ui};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
@@ -68,9 +67,9 @@ pub enum Command {
     },
 }
 
-pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
-    let context = &mut CommandContext::open(common, out)?;
-    let exit = match command {
+pub fn run(common: &Common, command: &Command, ui: &Ui) -> Ended {
+    let context = &mut CommandContext::open(common, ui)?;
+    match command {
         Command::Enable(args) => enable::run(context, args).map_err(cannot("enable", "backups")),
         Command::Disable { yes } => disable(context, *yes).map_err(cannot("disable", "backups")),
         Command::Now { args, force } => request::run(context, args, Work::Save, *force),
@@ -83,12 +82,7 @@ pub fn run(common: &Common, command: &Command, out: Output) -> Ended {
         Command::Ls { name: Some(name), format } => {
             list::copies(context, name, format).map_err(cannot("list the backups of", name))
         }
-    };
-    // Flush the output even after a failure. If both fail, the command's error is the one to report.
-    let flushed = context.out.flush();
-    let exit = exit?;
-    flushed?;
-    Ok(exit)
+    }
 }
 
 /// Runs `skep backup disable`. `is_confirmed` skips the question.
@@ -97,19 +91,16 @@ fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
     if let Some(stored) = &stored {
         let text = "This stops all backups, and the swarm forgets the key. Without your key file no backup can be read again.\n\
              If you have lost that file, run `skep backup key FILE` first.";
-        question::ask_admin(context, text, is_confirmed)?;
+        context.confirm_as_admin(Text::block(text), is_confirmed)?;
         context.client.remove_record::<BackupSettings>(BackupSettings::KEY, Some(stored.version), context.timeout)?;
     }
-    if context.out.json {
-        context.out.document(&serde_json::json!({ "enabled": false }))?;
-        return DONE;
-    }
+    context.ui.print_json(&json!({ "enabled": false }))?;
     match stored {
-        Some(stored) => tell(&format!(
-            "Backups are off. Nothing in {} was deleted.\nThe swarm has forgotten the key and the credentials; keep yours to restore.",
-            clean(&stored.value.location.shown)
-        )),
-        None => tell("Backups are off already."),
+        Some(stored) => {
+            context.ui.note(format!("Backups are off. Nothing in {} was deleted.", stored.value.location.shown));
+            context.ui.note("The swarm has forgotten the key and the credentials; keep yours to restore.");
+        }
+        None => context.ui.note("Backups are off already."),
     }
     DONE
 }
@@ -157,11 +148,12 @@ fn names<'a>(parts: impl Iterator<Item = &'a PartStatus>) -> String {
 }
 
 /// Returns the text as a line, followed by a line with the hint if there is one.
-fn with_hint(text: &str, hint: Option<&String>) -> String {
-    match hint {
-        Some(hint) => format!("{}\n  hint: {}\n", clean(text), clean(hint)),
-        None => format!("{}\n", clean(text)),
+fn with_hint(text: &str, hint: Option<&String>) -> Text {
+    let mut lines = Text::from(text);
+    if let Some(hint) = hint {
+        lines.line(format!("  hint: {hint}"));
     }
+    lines
 }
 
 #[cfg(test)]

@@ -25,8 +25,8 @@ use skep_deploy::command::backup_jobs::describe_progress;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::tell;
 use skep_deploy::command::progress::Progress;
+use skep_deploy::command::ui::Text;
 use skep_manager::backup::not_enabled;
 use skep_transport::client::ClientError;
 
@@ -50,12 +50,9 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
     let parts = request(context, args, work, is_forced).map_err(cannot(action, "a backup"))?;
     let saves_everything = args.names.is_empty() && work == Work::Save;
     if args.detach {
-        if context.out.json {
-            let requested: Vec<_> = parts.iter().map(|part| &part.name).collect();
-            context.out.document(&json!({ "requested": requested }))?;
-        } else {
-            tell("Requested. `skep backup ls` shows the progress and the outcome.");
-        }
+        let requested: Vec<_> = parts.iter().map(|part| &part.name).collect();
+        context.ui.print_json(&json!({ "requested": requested }))?;
+        context.ui.note("Requested. `skep backup ls` shows the progress and the outcome.");
         if saves_everything {
             check_complete(&context.client.backup_status(false, context.timeout)?)?;
         }
@@ -64,10 +61,8 @@ pub fn run(context: &mut CommandContext, args: &RequestArgs, work: Work, is_forc
 
     let (status, outcomes) = wait(context, parts, work)
         .map_err(|failure| failure.with_hint("the request stays; `skep backup ls` shows the outcome"))?;
-    if context.out.json {
-        let rows: Vec<_> = outcomes.iter().map(|outcome| outcome.row(&status, work)).collect();
-        context.out.document(&json!({ "parts": rows }))?;
-    }
+    let rows: Vec<_> = outcomes.iter().map(|outcome| outcome.row(&status, work)).collect();
+    context.ui.print_json(&json!({ "parts": rows }))?;
 
     let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.attempt.fault.is_some()).collect();
     if failed.is_empty() {
@@ -180,7 +175,7 @@ fn wait(
     mut pending: Vec<PartStatus>,
     work: Work,
 ) -> Result<(BackupStatus, Vec<RequestOutcome>), Failure> {
-    let mut progress = Progress::new(context.out.json);
+    let mut progress = Progress::new(&context.ui, false);
     let mut outcomes = Vec::new();
     let part_count = pending.len();
     let began = monotonic();
@@ -196,11 +191,8 @@ fn wait(
                 // Move each part whose request was answered from `pending` to `outcomes`, and print its outcome.
                 for answered_part in pending.extract_if(.., |part| !unanswered_parts.contains(&part.part)) {
                     let outcome = RequestOutcome::of(answered_part, &status, work);
-                    if !context.out.json {
-                        progress.clear();
-                        context.out.text(&outcome.text(work))?;
-                        context.out.flush()?;
-                    }
+                    progress.clear();
+                    context.ui.print(outcome.text(work))?;
                     outcomes.push(outcome);
                 }
                 if pending.is_empty() {
@@ -326,7 +318,7 @@ impl RequestOutcome {
     }
 
     /// Returns the line that reports the outcome, with its hint.
-    fn text(&self, work: Work) -> String {
+    fn text(&self, work: Work) -> Text {
         let Attempt { began, ended, fault, retention_fault } = &self.attempt;
         let name = &self.part.name;
         if let Some(trial) = &self.trial {

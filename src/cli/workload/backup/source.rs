@@ -13,7 +13,7 @@ use skep_base::types::workload::backup::repository::{Location, RecoveryKey};
 pub use skep_deploy::command::backup_jobs::local_path;
 use skep_deploy::command::context::read_data;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
+use skep_deploy::command::ui::Ui;
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct SourceArgs {
@@ -30,24 +30,24 @@ pub struct SourceArgs {
 
 impl SourceArgs {
     /// Checks the address, and returns it with the credentials from the flags. Warns if the address contains a login.
-    pub fn location(&self, address: &str, is_json: bool) -> Result<Location, Failure> {
+    pub fn location(&self, address: &str, ui: &Ui) -> Result<Location, Failure> {
         let address = address.trim();
         check_address(address)?;
         let shown = without_login(address);
         if shown != address {
-            warn(is_json, &login_warning(address));
+            ui.warn(&login_warning(address));
         }
-        Ok(Location { address: Sensitive(address.into()), shown, ..self.credentials(is_json)? })
+        Ok(Location { address: Sensitive(address.into()), shown, ..self.credentials(ui)? })
     }
 
     /// Returns a location with only the variables, files and options from the flags, and no address.
-    pub fn credentials(&self, is_json: bool) -> Result<Location, Failure> {
+    pub fn credentials(&self, ui: &Ui) -> Result<Location, Failure> {
         let mut credentials = Credentials::default();
         if let Some(path) = &self.env_file {
             if path == Path::new("-") && self.key_file == self.env_file {
                 return Err(Failure::usage("--key-file and --env-file cannot both be standard input"));
             }
-            credentials = Reader { limit_bytes: MAX_FILE_BYTES, meaning_of }.read(path, is_json)?;
+            credentials = Reader { limit_bytes: MAX_FILE_BYTES, meaning_of }.read(path, ui)?;
         }
         let Credentials { environment, files } = credentials;
         Ok(Location { environment, files, options: self.option.clone(), ..Location::default() })
@@ -185,6 +185,7 @@ const MAX_FILE_BYTES: usize = 48 << 10;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skep_deploy::command::ui::Form;
 
     #[test]
     fn the_roots_of_restic_travel_as_a_file_and_its_password_is_left_out() -> Result<(), Box<dyn std::error::Error>> {
@@ -193,7 +194,7 @@ mod tests {
         std::fs::write(&env_file, "A=b\nRESTIC_PASSWORD=hunter2\nRESTIC_CACERT=root.pem,root.pem\n")?;
         std::fs::write(dir.path().join("root.pem"), "root")?;
         let args = SourceArgs { env_file: Some(env_file), ..SourceArgs::default() };
-        let location = args.credentials(true).map_err(|failure| failure.message)?;
+        let location = args.credentials(&Ui::new(Form::Json)).map_err(|failure| failure.message)?;
         assert!(location.environment.keys().eq(["A"]));
         assert_eq!(location.files["RESTIC_CACERT"].0, b"root\nroot\n");
         Ok(())

@@ -16,9 +16,8 @@ use skep_base::types::workload::backup::{Cause, Fault, Limits};
 use skep_base::types::{Code, Role};
 use skep_deploy::command::backup_jobs::{self, Runner, failure_on};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::ui::Ui;
 use skep_manager::volumes::search::may_have_volumes;
 
 /// A test of whether the nodes can use a repository.
@@ -30,7 +29,7 @@ pub struct Trial<'a> {
     pub limits: Limits,
     /// Whether `--force` was given. With `--force`, the test passes if at least one node can use the repository.
     pub is_forced: bool,
-    pub is_json: bool,
+    pub ui: Ui,
 }
 
 /// A node from which the repository is tested, with its result.
@@ -71,7 +70,7 @@ impl Trial<'_> {
         let successful_nodes = nodes.iter().filter(|node| node.reached().is_some()).count();
         if local_path(address).is_some() && successful_nodes == 1 {
             let risk = "unless another machine has the disk, the backups are lost with this one";
-            warn(self.is_json, &format!("{address} is a directory of the node: {risk}"));
+            self.ui.warn(&format!("{address} is a directory of the node: {risk}"));
         }
         Ok(nodes.iter().map(Tried::to_json).collect())
     }
@@ -81,7 +80,7 @@ impl Trial<'_> {
     fn create(&self, nodes: &mut [Tried], status: &BackupStatus) -> Result<bool, Failure> {
         let mut is_key_checked = false;
         for node in nodes.iter_mut().filter(|node| node.answer.is_none()) {
-            self.say(&format!("trying the repository from {}", node.runner.hostname));
+            self.ui.note(format!("trying the repository from {}", node.runner.hostname));
 
             // The key is checked once, by the first node that is able to check it.
             let mut key_check_fault = None;
@@ -128,7 +127,7 @@ impl Trial<'_> {
             self.warn_of_other_swarm(runner, status);
         } else if key.is_new {
             key.create()?;
-            self.say(&format!("created {} with a new recovery key", key.path.display()));
+            self.ui.note(format!("created {} with a new recovery key", key.path.display()));
         }
         Ok(None)
     }
@@ -141,10 +140,7 @@ impl Trial<'_> {
         let Some(foreign_copy) = copies.iter().rfind(|copy| copy.lineage != status.lineage) else { return };
         let note =
             "they are kept, and `skep backup restore --from` on an empty machine lists both swarms and restores either";
-        warn(
-            self.is_json,
-            &format!("the repository has backups of another swarm, up to {}; {note}", foreign_copy.time),
-        );
+        self.ui.warn(&format!("the repository has backups of another swarm, up to {}; {note}", foreign_copy.time));
     }
 
     /// Returns the error for a key that does not open the existing repository.
@@ -181,7 +177,7 @@ impl Trial<'_> {
     /// Tests the repository from all these nodes at once, and stores each node's answer.
     fn probe_concurrently(&self, nodes: &mut [&mut Tried]) {
         let hostnames: Vec<_> = nodes.iter().map(|node| node.runner.hostname.as_str()).collect();
-        self.say(&format!("trying the repository from {}", hostnames.join(", ")));
+        self.ui.note(format!("trying the repository from {}", hostnames.join(", ")));
         std::thread::scope(|scope| {
             for node in nodes {
                 // The thread overwrites this answer, so it remains only if the thread cannot start.
@@ -200,7 +196,7 @@ impl Trial<'_> {
             if !was_unreachable {
                 continue;
             }
-            self.say(&format!("trying the repository again from {}", node.runner.hostname));
+            self.ui.note(format!("trying the repository again from {}", node.runner.hostname));
             node.answer = Some(self.probe(&node.runner, Job::Probe { creates: false }));
             if node.fault().is_some() {
                 break;
@@ -256,7 +252,7 @@ impl Trial<'_> {
     fn warn_of_faults(&self, failed_nodes: &[(&Tried, &Fault)]) {
         for (node, fault) in failed_nodes {
             let hint = fault.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
-            warn(self.is_json, &format!("node {} cannot make backups: {}{hint}", node.runner.hostname, fault.message));
+            self.ui.warn(&format!("node {} cannot make backups: {}{hint}", node.runner.hostname, fault.message));
         }
     }
 
@@ -292,12 +288,6 @@ impl Trial<'_> {
             }
         }
         Some(Access { location: self.location.clone(), passwords, limits: self.limits })
-    }
-
-    fn say(&self, text: &str) {
-        if !self.is_json {
-            tell(&clean(text));
-        }
     }
 }
 

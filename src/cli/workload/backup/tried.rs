@@ -7,6 +7,7 @@ use skep_base::types::workload::backup::status::{BackupStatus, PartStatus};
 use skep_base::types::workload::backup::trial::{Trial, TrialResult};
 use skep_base::types::workload::backup::{Attempt, BackupSettings, Cause};
 use skep_deploy::command::backup_jobs::describe_progress;
+use skep_deploy::command::ui::Text;
 
 /// Says which backups are tried without a request.
 pub fn setting(settings: &BackupSettings) -> String {
@@ -30,11 +31,11 @@ pub fn cell(status: &BackupStatus, part: &PartStatus) -> String {
 }
 
 /// Returns a note for each part whose last trial has stopped early. A failure is among the warnings instead.
-pub fn notes(status: &BackupStatus) -> String {
-    let mut notes = String::new();
+pub fn notes(status: &BackupStatus) -> Text {
+    let mut notes = Text::new();
     for part in status.saved() {
         if last(part).is_some_and(|trial| trial.evidence.passes_without_dump) {
-            notes += &hollow_test_note(&part.name);
+            notes.append(&hollow_test_note(&part.name));
         }
         let Some(Trial { result, reason: Some(reason), .. }) = last(part) else { continue };
         let what = match result {
@@ -43,7 +44,7 @@ pub fn notes(status: &BackupStatus) -> String {
             TrialResult::Restored | TrialResult::Started => "was restored, but no service was started on it",
         };
         let text = format!("note: the backup of {} {what}: {}", part.name, reason.message);
-        notes += &with_hint(&text, reason.hint.as_ref());
+        notes.append(&with_hint(&text, reason.hint.as_ref()));
     }
     notes
 }
@@ -60,7 +61,7 @@ pub fn as_attempt(trial: &Trial) -> Attempt {
 }
 
 /// Returns the line with which `skep backup test` reports a trial.
-pub fn line(name: &str, trial: &Trial) -> String {
+pub fn line(name: &str, trial: &Trial) -> Text {
     let took = short_duration(trial.ended.0.saturating_sub(trial.began.0));
     let restored = format!("restored and verified {:.8}", trial.snapshot);
     let text = match (trial.result, &trial.reason) {
@@ -74,11 +75,15 @@ pub fn line(name: &str, trial: &Trial) -> String {
         (result, Some(reason)) => format!("{}: {}", result.text(), reason.message),
         (_, None) => format!("{restored} in {took}"),
     };
-    let line = with_hint(&format!("{name}: {text}"), trial.reason.as_ref().and_then(|reason| reason.hint.as_ref()));
-    if trial.evidence.passes_without_dump { line + &hollow_test_note(name) } else { line }
+    let mut lines =
+        with_hint(&format!("{name}: {text}"), trial.reason.as_ref().and_then(|reason| reason.hint.as_ref()));
+    if trial.evidence.passes_without_dump {
+        lines.append(&hollow_test_note(name));
+    }
+    lines
 }
 
-fn hollow_test_note(name: &str) -> String {
+fn hollow_test_note(name: &str) -> Text {
     let hint = "let skep.backup.test look for rows that no init script creates".to_owned();
     with_hint(&format!("note: the test of {name} also passes without its dump, so it proves nothing"), Some(&hint))
 }

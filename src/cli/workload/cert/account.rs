@@ -9,7 +9,7 @@ use skep_base::types::record::Versioned;
 use skep_base::types::workload::https::certificate::AcmeAccount;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::tree;
+use skep_deploy::command::ui::Text;
 
 pub fn run(context: &mut CommandContext, is_rotating: bool) -> Ended {
     let account = if is_rotating {
@@ -26,12 +26,8 @@ pub fn run(context: &mut CommandContext, is_rotating: bool) -> Ended {
         "rotated_at": account.rotated_at,
         "rotation_error": account.rotation_failure.as_ref().map(|failure| &failure.detail),
     });
-    if context.out.json {
-        context.out.document(&document)?;
-    } else {
-        context.out.text(&tree(&document))?;
-    }
-    context.out.flush().and(DONE)
+    context.ui.report(&document, Text::tree(&document))?;
+    DONE
 }
 
 fn read(context: &mut CommandContext) -> Result<Versioned<AcmeAccount>, Failure> {

@@ -1,6 +1,5 @@
 //! `skep cert add`: stores a certificate that the user has got elsewhere.
 
-use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;
 
 use zeroize::Zeroizing;
@@ -13,12 +12,11 @@ use skep_base::types::workload::https::certificate::{Certificate, Source};
 use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::{CommandContext, read_data};
 use skep_deploy::command::exit::{Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
-use skep_deploy::command::question;
 use skep_deploy::command::text::name_of;
+use skep_deploy::command::ui::{Text, Ui};
 
 /// Assembles a certificate from the files, and warns if its chain may be incomplete or it is not valid yet.
-pub fn read(files: &[PathBuf], is_json: bool) -> Result<Certificate, Failure> {
+pub fn read(files: &[PathBuf], ui: &Ui) -> Result<Certificate, Failure> {
     let mut parts = Parts::default();
     let now = Timestamp(wall_ms());
     for path in files {
@@ -39,10 +37,10 @@ pub fn read(files: &[PathBuf], is_json: bool) -> Result<Certificate, Failure> {
         && !is_system_root(&issuer)
     {
         let what = format!("an intermediate certificate may be missing: no file holds \"{issuer}\"");
-        warn(is_json, &format!("{what}; unless your clients trust that as a root, also give the authority's bundle"));
+        ui.warn(&format!("{what}; unless your clients trust that as a root, also give the authority's bundle"));
     }
     if now < certificate.not_before {
-        warn(is_json, &format!("the certificate is not valid before {}", certificate.not_before));
+        ui.warn(&format!("the certificate is not valid before {}", certificate.not_before));
     }
     Ok(certificate)
 }
@@ -74,9 +72,7 @@ pub fn run(
         }
         certificate.name.clone_from(&stored.name);
         if front.is_none_or(|front| front == stored.is_for_front) {
-            if !context.out.json {
-                tell("skep: the swarm has this certificate already");
-            }
+            context.ui.note("skep: the swarm has this certificate already");
             let is_changed = false;
             return super::show(context, stored, is_changed);
         }
@@ -95,16 +91,16 @@ pub fn run(
     let is_answered = confirm(context, &changes, is_confirmed)?;
     context.client.put_record(&certificate, None, context.timeout)?;
 
-    if !changes.changed.is_empty() && !context.out.json {
-        tell(&format!("The certificate is now served for {}.", changes::list(&changes.changed)));
+    if !changes.changed.is_empty() {
+        context.ui.note(format!("The certificate is now served for {}.", changes::list(&changes.changed)));
     }
-    if certificate.is_for_front && !context.out.json {
-        tell("Only hosts with tls=front get it. With --front=false, all hosts that it covers would.");
+    if certificate.is_for_front {
+        context.ui.note("Only hosts with tls=front get it. With --front=false, all hosts that it covers would.");
     }
     if !changes.refused.is_empty() && !is_answered {
         let hosts = changes::list(&changes.refused);
         let undo = format!("`skep cert rm {}` removes it", certificate.name);
-        warn(context.out.json, &format!("clients without its root will refuse {hosts}, because {DISTRUST}; {undo}"));
+        context.ui.warn(&format!("clients without its root will refuse {hosts}, because {DISTRUST}; {undo}"));
     }
 
     // Warn if the certificate has replaced one that covered more hosts.
@@ -112,7 +108,7 @@ pub fn run(
         let lost_hosts: Vec<_> =
             replaced.hosts.iter().map(String::as_str).filter(|host| !certificate.covers(host)).collect();
         if !lost_hosts.is_empty() {
-            warn(context.out.json, &format!("the replaced certificate also covered {}", lost_hosts.join(", ")));
+            context.ui.warn(&format!("the replaced certificate also covered {}", lost_hosts.join(", ")));
         }
     }
     let is_changed = true;
@@ -122,15 +118,19 @@ pub fn run(
 /// Asks before browsers would begin to refuse a site, and returns whether somebody has answered. A script is not asked,
 /// because it could not answer.
 fn confirm(context: &mut CommandContext, changes: &Changes, is_confirmed: bool) -> Result<bool, Failure> {
-    if changes.distrusted.is_empty() || is_confirmed || context.out.json || !stdin().is_terminal() {
+    if changes.distrusted.is_empty() || is_confirmed || !context.ui.has_keyboard() {
         return Ok(false);
     }
-    let text = format!(
-        "Browsers will refuse these sites, which have a trusted certificate now: {}\n\
-         The reason is that {DISTRUST}. If it is the origin certificate of a CDN, give the CDN's routes tls=front, and add --front.",
-        changes::list(&changes.distrusted)
-    );
-    question::ask_admin(context, &text, is_confirmed)?;
+    let text = Text::of([
+        format!(
+            "Browsers will refuse these sites, which have a trusted certificate now: {}",
+            changes::list(&changes.distrusted)
+        ),
+        format!(
+            "The reason is that {DISTRUST}. If it is the origin certificate of a CDN, give the CDN's routes tls=front, and add --front."
+        ),
+    ]);
+    context.confirm_as_admin(&text, is_confirmed)?;
     Ok(true)
 }
 

@@ -16,11 +16,12 @@ use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended};
 use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::ui::Text;
 use skep_transport::client::{Client, ClientError};
 
 /// Prints a row for each certificate, and for each order whose host has no certificate yet.
 pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> Ended {
-    let CommandContext { client, out, stale, timeout, .. } = context;
+    let CommandContext { client, ui, stale, timeout, .. } = context;
     let stale = *stale;
     let timeout = *timeout;
     let now = Timestamp(wall_ms());
@@ -99,23 +100,17 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
         let is_used = false;
         rows.push(row(&placeholder, None, state, is_used, Some(&order)));
     }
-    if !out.json {
-        for row in &mut rows {
-            flatten(row);
-        }
+    let document = json!(rows);
+    for row in &mut rows {
+        flatten(row);
     }
 
     if let Some(format) = format.get(is_quiet) {
-        return format.print_own(out, &COLUMNS, &rows);
+        return format.print_own(ui, &COLUMNS, &rows);
     }
-    if is_quiet && !out.json {
-        for certificate in &certificates {
-            out.line(&certificate.name)?;
-        }
-    } else {
-        out.rows(&COLUMNS, &rows)?;
-    }
-    out.flush().and(DONE)
+    let text = if is_quiet { Text::of(certificates.iter().map(|it| &it.name)) } else { Text::table(&COLUMNS, &rows) };
+    ui.report(&document, text)?;
+    DONE
 }
 
 /// Reads the records of a kind. A user who may not read that kind gets none.

@@ -24,8 +24,8 @@ use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::Output;
 use skep_deploy::command::several::at_name;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_transport::client::ClientError;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -76,13 +76,13 @@ pub enum CertCommand {
     },
 }
 
-pub fn cert(common: &Common, command: &CertCommand, out: Output) -> Ended {
-    let open = || CommandContext::open(common, out);
+pub fn cert(common: &Common, command: &CertCommand, ui: &Ui) -> Ended {
+    let open = || CommandContext::open(common, ui);
     match command {
         CertCommand::Ls { quiet, format } => list::run(&mut open()?, *quiet, format),
         CertCommand::Add { name, files, front, yes } => {
             // The files are read before connecting, so that a bad file is reported even without a swarm.
-            let certificate = add::read(files, common.json);
+            let certificate = add::read(files, ui);
             let added =
                 certificate.and_then(|certificate| add::run(&mut open()?, certificate, name.as_deref(), *front, *yes));
             added.map_err(cannot("add", "the certificate"))
@@ -112,14 +112,8 @@ fn remove(context: &mut CommandContext, names: &[String]) -> Ended {
         removed.push(name);
     }
 
-    if context.out.json {
-        context.out.document(&removed.iter().map(|name| json!({ "name": name })).collect())?;
-    } else {
-        for name in removed {
-            context.out.line(name)?;
-        }
-    }
-    context.out.flush()?;
+    let document = removed.iter().map(|name| json!({ "name": name })).collect();
+    context.ui.report(&document, Text::of(removed))?;
     ended
 }
 
@@ -184,14 +178,11 @@ fn retry(context: &mut CommandContext, host: &str) -> Ended {
 /// Prints the result of `add` and `retry`: the certificate's name, or with `--json` a summary.
 fn show(context: &mut CommandContext, certificate: &Certificate, is_changed: bool) -> Ended {
     let Certificate { name, hosts, issuer, not_after, .. } = certificate;
-    if context.out.json {
-        context.out.document(
-            &json!({ "name": name, "hosts": hosts, "issuer": issuer, "expires_at": not_after, "changed": is_changed }),
-        )?;
-    } else {
-        context.out.line(name)?;
-    }
-    context.out.flush().and(DONE)
+    context.ui.report(
+        &json!({ "name": name, "hosts": hosts, "issuer": issuer, "expires_at": not_after, "changed": is_changed }),
+        name,
+    )?;
+    DONE
 }
 
 /// Returns the time at which a command stops waiting for the leader's work.

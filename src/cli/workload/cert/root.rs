@@ -12,9 +12,9 @@ use skep_base::types::record::Versioned;
 use skep_base::types::workload::https::certificate::{Certificate, PrivateRoot};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::tell;
 use skep_deploy::command::parse;
 use skep_deploy::command::steps::milliseconds;
+use skep_deploy::command::ui::Text;
 
 #[derive(Clone, Debug, Args)]
 pub struct RootArgs {
@@ -32,26 +32,25 @@ pub fn run(context: &mut CommandContext, args: &RootArgs) -> Ended {
     } else {
         read(context)?.value
     };
-    if context.out.json {
-        context.out.document(&json!({
-            "certificate": root.certificate,
-            "former_certificate": root.former.as_ref().map(|former| &former.certificate),
-            "overlap_ends_at": root.former.as_ref().map(|former| former.until),
-        }))?;
-        return context.out.flush().and(DONE);
-    }
-    context.out.text(&root.certificate)?;
-    context.out.flush()?;
+    let document = json!({
+        "certificate": root.certificate,
+        "former_certificate": root.former.as_ref().map(|former| &former.certificate),
+        "overlap_ends_at": root.former.as_ref().map(|former| former.until),
+    });
+    context.ui.report(&document, Text::block(&root.certificate))?;
     match &root.former {
-        Some(former) => tell(&format!(
-            "this is the new root; clients that trust only the old one work until {}\n\
-             hint: install this root on every client before then, and remove the old one",
-            former.until
-        )),
-        None if args.rotate => tell(
-            "this is the new root; clients that trust only an earlier one fail from now on\n\
-             hint: install this root on every client, and remove the earlier ones, whose keys can still pose as a site",
-        ),
+        Some(former) => {
+            context
+                .ui
+                .note(format!("this is the new root; clients that trust only the old one work until {}", former.until));
+            context.ui.hint("install this root on every client before then, and remove the old one");
+        }
+        None if args.rotate => {
+            context.ui.note("this is the new root; clients that trust only an earlier one fail from now on");
+            context.ui.hint(
+                "install this root on every client, and remove the earlier ones, whose keys can still pose as a site",
+            );
+        }
         None => {}
     }
     DONE

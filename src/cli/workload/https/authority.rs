@@ -1,7 +1,6 @@
 //! The part of `skep https enable` that concerns the certificate authority, and the swarm's account there.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,11 +13,9 @@ use skep_base::types::object::Sensitive;
 use skep_base::types::workload::https::certificate::{AcmeAccount, Certificate, ExternalAccount, is_staging};
 use skep_base::types::workload::https::{HttpsSettings, mounted};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
-use skep_deploy::command::question;
 use skep_deploy::command::text::read_as;
+use skep_deploy::command::ui::{Text, Ui};
 
 #[derive(Clone, Debug, Args)]
 pub struct BindingArgs {
@@ -73,19 +70,18 @@ pub fn confirm_change(
     };
     let way_back = "the present certificates are kept, and return if you go back";
 
-    let is_json = context.out.json;
-    let is_person = !is_json && io::stdin().is_terminal() && io::stderr().is_terminal();
+    let is_person = context.ui.has_person();
     if is_confirmed || !is_person {
         let names = names.join(", ");
-        warn(is_json, &format!("the sites {names} get certificates from {url}, {effect}; {way_back}"));
+        context.ui.warn(&format!("the sites {names} get certificates from {url}, {effect}; {way_back}"));
         return Ok(());
     }
-    let mut lines = vec![clean(&format!("These sites get certificates from {url}, {effect}:"))];
+    let mut lines = vec![format!("These sites get certificates from {url}, {effect}:")];
     for name in names {
-        lines.push(clean(&format!("  {name}")));
+        lines.push(format!("  {name}"));
     }
     lines.push(format!("Note: {way_back}."));
-    question::ask_admin(context, &lines.join("\n"), false)
+    context.confirm_as_admin(Text::of(lines), false)
 }
 
 /// Returns the routed and the mounted hosts that have a valid certificate from another authority than the one at `url`.
@@ -132,7 +128,7 @@ pub fn store_binding(context: &mut CommandContext, binding: &ExternalAccount) ->
     let registration = account.and_then(|account| account.value.registration);
     if is_new && registration.is_some_and(|registration| registration.acme_url == binding.acme_url) {
         let text = "the swarm has an account with this authority already; the binding applies only to a new account";
-        warn(context.out.json, text);
+        context.ui.warn(text);
     }
     Ok(())
 }
@@ -149,12 +145,12 @@ pub fn remove_bindings(context: &mut CommandContext, kept: Option<&ExternalAccou
 }
 
 /// Warns if the contact is a placeholder that Let's Encrypt refuses (`forbiddenMailDomains` in Boulder's policy/pa.go).
-pub fn warn_of_example_address(is_json: bool, settings: &HttpsSettings) {
+pub fn warn_of_example_address(ui: &Ui, settings: &HttpsSettings) {
     let Some((_, domain)) = settings.email.as_deref().and_then(|email| email.split_once('@')) else { return };
     let is_example = ["example.com", "example.net", "example.org"].iter().any(|it| domain.eq_ignore_ascii_case(it));
     if is_example && settings.directory_url().contains(".api.letsencrypt.org/") {
         let remedy = "give your own --email, or `--unset email --accept-terms`";
-        warn(is_json, &format!("Let's Encrypt refuses an address at {domain}; {remedy}"));
+        ui.warn(&format!("Let's Encrypt refuses an address at {domain}; {remedy}"));
     }
 }
 

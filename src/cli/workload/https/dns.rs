@@ -13,7 +13,6 @@ use skep_base::types::workload::https::dns::{self, DnsSettings, DnsStatus};
 use skep_base::types::workload::https::status::{Cause, Problem, Severity};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::parse;
 use skep_deploy::command::steps::milliseconds;
 
@@ -66,7 +65,7 @@ impl DnsArgs {
         let mut credentials = None;
         if let Some(path) = &self.dns_env_file {
             let reader = Reader { limit_bytes: DnsSettings::MAX_CREDENTIAL_BYTES, meaning_of };
-            credentials = Some(reader.read(path, context.out.json)?);
+            credentials = Some(reader.read(path, &context.ui)?);
         }
         let stored = context.client.record::<DnsSettings>(DnsSettings::KEY, false, context.timeout)?;
         let new = self.apply(stored.as_ref().map(|stored| stored.value.clone()), unset, credentials)?;
@@ -137,7 +136,7 @@ impl Change {
         };
         for wildcard in dropped {
             let text = format!("{wildcard} is no longer in --wildcard; the hosts under it may each need a certificate");
-            warn(context.out.json, &text);
+            context.ui.warn(&text);
         }
         Ok(())
     }
@@ -223,6 +222,7 @@ mod tests {
 
     use super::*;
     use skep_base::types::object::Sensitive;
+    use skep_deploy::command::ui::{Form, Ui};
 
     #[derive(Parser)]
     struct Line {
@@ -289,7 +289,8 @@ mod tests {
         let path = directory.path().join("dns.env");
         std::fs::write(&path, "TOKEN=a\nKEY_FILE=key\nLEGO_PATH=/x\n").expect("a write");
         std::fs::write(directory.path().join("key"), "secret").expect("a write");
-        let credentials = Reader { limit_bytes: 1024, meaning_of }.read(&path, true).expect("credentials");
+        let credentials =
+            Reader { limit_bytes: 1024, meaning_of }.read(&path, &Ui::new(Form::Json)).expect("credentials");
         assert_eq!(credentials, Credentials { environment: one("TOKEN", "a"), files: one("KEY_FILE", "secret\n") });
     }
 }

@@ -1,7 +1,6 @@
 //! `skep https enable`: writes the settings, and waits until the entry nodes follow them.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal as _, stderr, stdin};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,11 +18,11 @@ use skep_deploy::command::args::boolean;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{tell, warn};
+use skep_deploy::command::parse;
 use skep_deploy::command::port_warnings::warn_of_closed_entry;
 use skep_deploy::command::steps::milliseconds;
 use skep_deploy::command::text::read_as;
-use skep_deploy::command::{parse, question};
+use skep_deploy::command::ui::Text;
 
 #[derive(Clone, Debug, Args)]
 pub struct EnableArgs {
@@ -107,32 +106,25 @@ enum Setting {
 
 /// Stores the HTTPS settings, waits for the entry nodes, and prints their state.
 pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
-    let is_json = context.out.json;
     let dns_change = args.dns.prepare(context, args.unset_dns()).map_err(cannot("enable", "HTTPS"))?;
     let settings = write(context, args).map_err(cannot("enable", "HTTPS"))?;
     if let Some(change) = dns_change {
         change.write(context).map_err(cannot("change", "DNS-01"))?;
     }
     warn_of_closed_entry(context, settings.floating_ip.is_some());
-    authority::warn_of_example_address(is_json, &settings);
+    authority::warn_of_example_address(&context.ui, &settings);
     if !settings.uses_authority() {
         let private = PRIVATE_DOMAINS.join(", .");
-        warn(
-            is_json,
-            &format!("without --email, only names under .{private} and those of `skep cert add` get a certificate"),
-        );
+        context.ui.warn(&format!(
+            "without --email, only names under .{private} and those of `skep cert add` get a certificate"
+        ));
     }
 
     // Wait for the entry nodes, and print their state.
     let waits = args.detach != Some(true);
     let status = await_nodes(context, waits, args.dns.is_given())
         .map_err(|failure| failure.with_hint("the settings are stored; see `skep https status`"))?;
-    if is_json {
-        context.out.document(&status::document(&status, &[]))?;
-    } else {
-        context.out.text(&status::table(&status))?;
-    }
-    context.out.flush()?;
+    context.ui.report(&status::document(&status, &[]), status::table(&status))?;
 
     // With `--detach`, no problem makes the command fail. Problems that do not fail the command become warnings.
     // A fault of DNS-01 fails only a command that is about DNS-01.
@@ -142,7 +134,7 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
         // With `--detach`, problems that usually end by themselves are not shown.
         let is_premature = !waits && is_temporary(problem);
         if Some(problem) != blocking_problem && !is_premature {
-            warn(is_json, &problem.sentence());
+            context.ui.warn(&problem.sentence());
         }
     }
     if let Some(problem) = blocking_problem {
@@ -156,9 +148,7 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
         let hint = if problem.hint.is_empty() { then.to_owned() } else { format!("{}; {then}", problem.hint) };
         return Err(Failure::refused(code, &problem.text).with_hint(hint));
     }
-    if !is_json {
-        tell(&format!("Point the DNS records of your sites to {}.", status.dns_target()));
-    }
+    context.ui.note(format!("Point the DNS records of your sites to {}.", status.dns_target()));
     DONE
 }
 
@@ -198,7 +188,7 @@ fn write(context: &mut CommandContext, args: &EnableArgs) -> Result<HttpsSetting
         None => context.client.put_record(&settings, Some(Expect::Absent), context.timeout)?,
     };
     if let Some(warning) = distrust_warning(&old_settings.trusted_proxies, &settings.trusted_proxies) {
-        warn(context.out.json, &warning);
+        context.ui.warn(&warning);
     }
     if args.unset.contains(&Setting::Eab) {
         authority::remove_bindings(context, binding.as_ref())?;
@@ -223,12 +213,12 @@ fn confirm_distrust(
     is_confirmed: bool,
 ) -> Result<(), Failure> {
     let dropped = distrusted(&old.trusted_proxies, &new.trusted_proxies);
-    let is_person = !context.out.json && stdin().is_terminal() && stderr().is_terminal();
-    let text = format!(
-        "This ends the trust in {}: {DISTRUST_EFFECT}.\n--trusted-proxy-add adds a proxy and keeps the others.",
-        dropped.join(", ")
-    );
-    question::ask_admin(context, &text, is_confirmed || !is_person || dropped.is_empty())
+    let is_person = context.ui.has_person();
+    let text = Text::of([
+        &format!("This ends the trust in {}: {DISTRUST_EFFECT}.", dropped.join(", ")),
+        "--trusted-proxy-add adds a proxy and keeps the others.",
+    ]);
+    context.confirm_as_admin(&text, is_confirmed || !is_person || dropped.is_empty())
 }
 
 /// Returns the warning about the proxies that are no longer trusted, with the command that trusts them again.

@@ -18,10 +18,9 @@ use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::stream::{AccessQuery, MAX_ACCESS_LINES};
 use skep_base::types::{Code, NodeId, Timestamp};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::objects::SHORT_ID;
-use skep_deploy::command::output::{Written, is_read, warn};
+use skep_deploy::command::ui::Written;
 use skep_deploy::wait::is_transient;
 use skep_transport::client::ask_nodes;
 
@@ -99,7 +98,7 @@ pub fn run(context: &mut CommandContext, args: &LogsArgs) -> Ended {
 
         // Print the warnings and the lines of this round.
         for warning in &round.warnings {
-            warn(context.out.json, warning);
+            context.ui.warn(warning);
         }
         // In the first round, each node has sent up to `--tail` lines. Only that many are printed in total.
         let skipped = if is_first_round { round.lines.len().saturating_sub(args.tail as usize) } else { 0 };
@@ -114,8 +113,8 @@ pub fn run(context: &mut CommandContext, args: &LogsArgs) -> Ended {
         }
 
         // Go on only with `--follow`, and only while somebody reads the output.
-        let is_closed = matches!(context.out.flush()?, Written::Closed);
-        if is_closed || !args.follow || !is_read(&std::io::stdout()) {
+        let is_closed = matches!(context.ui.flush()?, Written::Closed);
+        if is_closed || !args.follow || !context.ui.is_read() {
             return DONE;
         }
         std::thread::sleep(PAUSE.saturating_sub(monotonic().since(began)));
@@ -205,16 +204,17 @@ fn select(routes: &[RouteStatus], subjects: &[String]) -> Result<Vec<String>, Fa
 fn print(context: &mut CommandContext, node: &str, line: &AccessLine) -> Result<Written, Failure> {
     let AccessLine { at_ms, client, method, host, path, status, bytes, duration_ms, route, task, error } = line;
     let time = Timestamp(*at_ms);
-    if context.out.json {
-        return context.out.record(&json!({
+    let record = || {
+        json!({
             "time": time, "node": node, "client": client, "method": method, "host": host, "path": path, "status": status,
             "bytes": bytes, "duration_ms": duration_ms, "route": route, "task": task, "error": error,
-        }));
-    }
-    let task = task.map_or_else(|| "-".to_owned(), |task| task.to_string()[..SHORT_ID].to_owned());
-    let error = error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
-    let text = format!("{time} {node} {client} {method} {host}{path} {status} {bytes}B {duration_ms}ms {task}{error}");
-    context.out.line(&clean(&text))
+        })
+    };
+    context.ui.stream(record, || {
+        let task = task.map_or_else(|| "-".to_owned(), |task| task.to_string()[..SHORT_ID].to_owned());
+        let error = error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+        format!("{time} {node} {client} {method} {host}{path} {status} {bytes}B {duration_ms}ms {task}{error}")
+    })
 }
 
 /// Parses the value of `--tail`, and limits it to the lines that a node keeps.

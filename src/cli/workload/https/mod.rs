@@ -13,16 +13,15 @@ mod vacancy;
 
 use clap::Subcommand;
 
+use serde_json::json;
 use skep_base::sys::order::Order as _;
 use skep_base::types::api::Filter;
 use skep_base::types::workload::https::status::{Problem, Severity};
 use skep_base::types::workload::https::{Cidr, HttpsSettings};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended};
-use skep_deploy::command::output::tell;
-use skep_deploy::command::question;
+use skep_deploy::command::ui::Text;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum HttpsCommand {
@@ -83,42 +82,41 @@ pub fn route(context: &mut CommandContext, command: &RouteCommand) -> Ended {
 
 /// Removes the HTTPS settings. If sites would go down, it lists them and asks first.
 fn disable(context: &mut CommandContext, is_confirmed: bool) -> Ended {
-    let is_json = context.out.json;
     let stored = context.client.record::<HttpsSettings>(HttpsSettings::KEY, false, context.timeout)?;
     if let Some(stored) = &stored {
         let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
         let mut lines = vec!["These sites go down:".to_owned()];
         for route in routes.iter().take(NAMED_SITES) {
-            lines.push(clean(&format!("  {} ({})", route.url, route.service)));
+            lines.push(format!("  {} ({})", route.url, route.service));
         }
         if routes.len() > NAMED_SITES {
             lines.push(format!("  and {} more", routes.len() - NAMED_SITES));
         }
-        question::ask_admin(context, &lines.join("\n"), is_confirmed || routes.is_empty())?;
+        context.confirm_as_admin(Text::of(lines), is_confirmed || routes.is_empty())?;
         context.client.remove_record::<HttpsSettings>(HttpsSettings::KEY, Some(stored.version), context.timeout)?;
     }
     dns::forget(context)?;
-    if is_json {
-        context.out.document(&serde_json::json!({ "enabled": false }))?;
-    } else if stored.is_some() {
-        tell("HTTPS is off; the services keep their routes, and the swarm its certificates");
+    context.ui.print_json(&json!({ "enabled": false }))?;
+    if stored.is_some() {
+        context.ui.note("HTTPS is off; the services keep their routes, and the swarm its certificates");
     } else {
-        tell("HTTPS is off already");
+        context.ui.note("HTTPS is off already");
     }
     DONE
 }
 
 /// Formats a problem as one line, and its hint as a second one.
-fn describe(problem: &Problem) -> String {
+fn describe(problem: &Problem) -> Text {
     let word = match problem.severity {
         Severity::Warning => "warning",
         Severity::Pending => "pending",
         Severity::Error => "error",
     };
-    match problem.hint.as_str() {
-        "" => format!("{word}: {}", clean(&problem.text)),
-        hint => format!("{word}: {}\n  hint: {}", clean(&problem.text), clean(hint)),
+    let mut text = Text::of([format!("{word}: {}", problem.text)]);
+    if !problem.hint.is_empty() {
+        text.line(format!("  hint: {}", problem.hint));
     }
+    text
 }
 
 /// Removes duplicate problems, and sorts the gravest first. Duplicates come from routes with the same host or service.

@@ -15,7 +15,7 @@ use skep_base::types::{Code, Revision};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::repeatable;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::warn;
+use skep_deploy::command::ui::Text;
 
 /// Parses a host, which may be written as the URL that `route ls` shows.
 pub fn host(text: &str) -> Result<String, String> {
@@ -39,7 +39,7 @@ pub fn pause(context: &mut CommandContext, hosts: &[String], allowed: &[Cidr]) -
         await_entry_nodes(context, revision)?;
     }
     for host in open_hosts(&routes, hosts) {
-        warn(context.out.json, &format!("{host} leads to the same service, and stays open; name it too to pause it"));
+        context.ui.warn(&format!("{host} leads to the same service, and stays open; name it too to pause it"));
     }
     let is_paused = true;
     show(context, hosts, is_paused, allowed)
@@ -62,7 +62,7 @@ pub fn resume(context: &mut CommandContext, hosts: &[String]) -> Ended {
         let routes = context.client.http_routes(&Filter::default(), false, context.timeout)?;
         check_host(&routes, host).inspect_err(|_| {
             if last_revision.is_some() {
-                warn(context.out.json, "the named hosts that were paused are open again");
+                context.ui.warn("the named hosts that were paused are open again");
             }
         })?;
     }
@@ -96,7 +96,7 @@ fn await_entry_nodes(context: &mut CommandContext, revision: Revision) -> Result
         behind.retain(|node| !reports.iter().any(|it| it.value.node == node.id && it.value.applied >= revision));
         let Some(awaited) = behind.iter().find(|node| node.is_serving) else {
             for node in &behind {
-                warn(context.out.json, &format!("entry node {} has a fault, and may answer as before", node.name));
+                context.ui.warn(&format!("entry node {} has a fault, and may answer as before", node.name));
             }
             return Ok(());
         };
@@ -111,22 +111,16 @@ fn await_entry_nodes(context: &mut CommandContext, revision: Revision) -> Result
 
 fn show(context: &mut CommandContext, hosts: &[String], is_paused: bool, allowed: &[Cidr]) -> Ended {
     let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
-    if context.out.json {
-        let mut all: Vec<Value> =
-            hosts.iter().map(|host| json!({ "host": host, "paused": is_paused, "allowed": allowed })).collect();
-        let document = if all.len() == 1 { all.remove(0) } else { Value::Array(all) };
-        context.out.document(&document)?;
-    } else {
-        let state = match (is_paused, allowed.is_empty()) {
-            (false, _) => "not paused".to_owned(),
-            (true, true) => "paused for everybody".to_owned(),
-            (true, false) => format!("paused, except for {}", allowed.join(", ")),
-        };
-        for host in hosts {
-            context.out.line(&format!("{host} is {state}"))?;
-        }
-    }
-    context.out.flush().and(DONE)
+    let mut all: Vec<Value> =
+        hosts.iter().map(|host| json!({ "host": host, "paused": is_paused, "allowed": allowed })).collect();
+    let document = if all.len() == 1 { all.remove(0) } else { Value::Array(all) };
+    let state = match (is_paused, allowed.is_empty()) {
+        (false, _) => "not paused".to_owned(),
+        (true, true) => "paused for everybody".to_owned(),
+        (true, false) => format!("paused, except for {}", allowed.join(", ")),
+    };
+    context.ui.report(&document, Text::of(hosts.iter().map(|host| format!("{host} is {state}"))))?;
+    DONE
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);

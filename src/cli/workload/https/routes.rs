@@ -11,8 +11,9 @@ use skep_base::types::workload::https::status::{RouteStatus, state};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{tell, word};
+use skep_deploy::command::objects::word;
 use skep_deploy::command::parse::{self, FilterTerm};
+use skep_deploy::command::ui::Text;
 
 #[derive(Clone, Debug, Args)]
 pub struct LsArgs {
@@ -48,25 +49,21 @@ pub fn list(context: &mut CommandContext, args: &LsArgs) -> Ended {
 
     if let Some(format) = args.format.get(args.quiet) {
         let rows: Vec<_> = routes.iter().map(row).collect();
-        return format.print_own(&mut context.out, &COLUMNS, &rows);
+        return format.print_own(&context.ui, &COLUMNS, &rows);
     }
-    if context.out.json {
-        let rows: Vec<_> = routes.iter().map(row).collect();
-        context.out.rows(&COLUMNS, &rows)?;
-    } else if args.quiet {
-        for route in &routes {
-            context.out.line(&route.url)?;
-        }
+    let text = if args.quiet {
+        Text::of(routes.iter().map(|route| &route.url))
     } else {
-        let rows: Vec<_> = routes.iter().map(row_for_people).collect();
-        context.out.rows(&COLUMNS, &rows)?;
-        context.out.flush()?;
+        Text::table(&COLUMNS, &routes.iter().map(row_for_people).collect::<Vec<_>>())
+    };
+    context.ui.report(&routes.iter().map(row).collect(), text)?;
+    if !args.quiet {
         let problems = distinct(routes.iter().flat_map(|route| &route.problems));
         for problem in problems.iter().take(TOLD_PROBLEMS) {
-            tell(&describe(problem));
+            context.ui.note(describe(problem));
         }
         if problems.len() > TOLD_PROBLEMS {
-            tell(&format!("`skep https status` has {} more", problems.len() - TOLD_PROBLEMS));
+            context.ui.note(format!("`skep https status` has {} more", problems.len() - TOLD_PROBLEMS));
         }
     }
     DONE

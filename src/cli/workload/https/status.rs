@@ -13,27 +13,24 @@ use skep_base::types::workload::https::status::{
     Cause, EntryStatus, HttpsStatus, Problem, RouteStatus, Scope, Severity, WHY_HTTP1, state,
 };
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Exit};
-use skep_deploy::command::output;
+use skep_deploy::command::ui::Text;
 
 pub fn run(context: &mut CommandContext) -> Ended {
     let status = context.client.https_status(context.stale, context.timeout)?;
     let routes = context.client.http_routes(&Filter::default(), context.stale, context.timeout)?;
     let problems = problems(&status, &routes);
-    if context.out.json {
-        context.out.document(&document(&status, &routes))?;
-    } else {
-        let mut parts = Vec::new();
-        if let Some(settings) = &status.settings {
-            parts.extend([summary(settings, status.dns.as_ref(), &routes), table(&status)]);
-        }
-        parts.extend(protocol_note(&status, &routes));
-        if !problems.is_empty() {
-            parts.push(problems.iter().map(|problem| describe(problem) + "\n").collect::<String>());
-        }
-        context.out.text(&parts.join("\n"))?;
+    let mut parts = Vec::new();
+    if let Some(settings) = &status.settings {
+        parts.extend([summary(settings, status.dns.as_ref(), &routes), table(&status)]);
     }
+    parts.extend(protocol_note(&status, &routes));
+    let mut problem_lines = Text::new();
+    for problem in &problems {
+        problem_lines.append(&describe(problem));
+    }
+    parts.push(problem_lines);
+    context.ui.report(&document(&status, &routes), Text::sections(parts))?;
     if problems.iter().any(|problem| problem.severity > Severity::Warning) { Ok(Exit::Unavailable) } else { DONE }
 }
 
@@ -53,7 +50,7 @@ pub fn document(status: &HttpsStatus, routes: &[RouteStatus]) -> Value {
 }
 
 /// Renders the table of the entry nodes.
-pub fn table(status: &HttpsStatus) -> String {
+pub fn table(status: &HttpsStatus) -> Text {
     let mut columns =
         vec![("ENTRY NODE", "name"), ("ADDRESSES", "addresses"), ("HAPROXY", "haproxy"), ("STATE", "state")];
     if status.settings.as_ref().is_some_and(|settings| settings.floating_ip.is_some()) {
@@ -65,7 +62,7 @@ pub fn table(status: &HttpsStatus) -> String {
         row
     };
     let rows: Vec<_> = status.entry_nodes.iter().map(for_people).collect();
-    output::table(&columns, &rows)
+    Text::table(&columns, &rows)
 }
 
 fn row(node: &EntryStatus) -> Value {
@@ -82,20 +79,20 @@ fn row(node: &EntryStatus) -> Value {
 }
 
 /// Names the entry nodes that prefer HTTP/1.1, and the hosts for which they do not. Returns `None` without such nodes.
-fn protocol_note(status: &HttpsStatus, routes: &[RouteStatus]) -> Option<String> {
+fn protocol_note(status: &HttpsStatus, routes: &[RouteStatus]) -> Option<Text> {
     let nodes: Vec<_> =
         status.entry_nodes.iter().filter(|node| node.prefers_http1).map(|node| node.name.as_str()).collect();
     if nodes.is_empty() {
         return None;
     }
-    let mut note = format!("Browsers get HTTP/1.1 from {}: {WHY_HTTP1}.\n", clean(&nodes.join(", ")));
+    let mut note = Text::of([format!("Browsers get HTTP/1.1 from {}: {WHY_HTTP1}.", nodes.join(", "))]);
 
     let h2c_routes = routes.iter().filter(|route| route.scheme == Some(Scheme::H2c));
     let hosts: BTreeSet<&str> = h2c_routes.filter_map(|route| route.address.split('/').next()).collect();
     if !hosts.is_empty() {
         let hosts: Vec<&str> = hosts.into_iter().collect();
         let hosts = hosts.join(", ");
-        note += &format!("Hosts with scheme=h2c keep HTTP/2, so only gRPC notices a cut there: {}.\n", clean(&hosts));
+        note.line(format!("Hosts with scheme=h2c keep HTTP/2, so only gRPC notices a cut there: {hosts}."));
     }
     Some(note)
 }
@@ -109,7 +106,7 @@ fn problems<'a>(status: &'a HttpsStatus, routes: &'a [RouteStatus]) -> Vec<&'a P
 }
 
 /// Renders the settings and the number of working routes. A setting that is not used gets no line.
-fn summary(settings: &HttpsSettings, dns_status: Option<&DnsStatus>, routes: &[RouteStatus]) -> String {
+fn summary(settings: &HttpsSettings, dns_status: Option<&DnsStatus>, routes: &[RouteStatus]) -> Text {
     let mut authority = match &settings.email {
         Some(email) => format!("{}, for {email}", settings.directory_url()),
         None if settings.accepts_terms => format!("{}, without a contact", settings.directory_url()),
@@ -160,10 +157,10 @@ fn summary(settings: &HttpsSettings, dns_status: Option<&DnsStatus>, routes: &[R
         ("Floating IP:", floating_ip),
         ("Routes:", format!("{working_count} of {} work", routes.len())),
     ];
-    let mut text = String::new();
+    let mut text = Text::new();
     for (name, value) in lines {
         if !value.is_empty() {
-            text += &format!("{name:17}{}\n", clean(&value));
+            text.line(format!("{name:17}{value}"));
         }
     }
     text

@@ -18,7 +18,7 @@ use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{cannot, repeatable};
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{Output, tell};
+use skep_deploy::command::ui::{Text, Ui};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ImageCommand {
@@ -60,8 +60,8 @@ pub enum ImageCommand {
     },
 }
 
-pub fn image(common: &Common, command: &ImageCommand, out: Output) -> Ended {
-    let mut context = CommandContext::open(common, out)?;
+pub fn image(common: &Common, command: &ImageCommand, ui: &Ui) -> Ended {
+    let mut context = CommandContext::open(common, ui)?;
     match command {
         ImageCommand::Push { name, quiet, source } => push::run(&mut context, source, name.as_deref(), *quiet)?,
         ImageCommand::Ls { quiet, format } => list(&mut context, *quiet, format)?,
@@ -83,13 +83,9 @@ pub fn image(common: &Common, command: &ImageCommand, out: Output) -> Ended {
             let unused = unused.filter(|image| image.is_replaced || *all && !is_name_used(&image.name));
             let unused: Vec<_> = unused.collect();
             remove(&mut context, &unused)?;
-            if !context.out.json {
-                context.out.flush()?;
-                tell(&describe_pruning(unused.len()));
-            }
+            context.ui.note(describe_pruning(unused.len()));
         }
     }
-    context.out.flush()?;
     DONE
 }
 
@@ -97,21 +93,17 @@ fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> Res
     let images = context.client.images(context.stale, context.timeout)?;
     if let Some(format) = format.unless_plain_table() {
         let documents: Vec<Value> = images.iter().map(document).collect();
-        return format.print_documents(&mut context.out, &documents).map(drop);
+        return format.print_documents(&context.ui, &documents).map(drop);
     }
-    if is_quiet && !context.out.json {
-        return images.iter().try_for_each(|image| context.out.line(&reference(image)).map(drop));
-    }
-    let shown = |image: &ImageSummary| match context.out.json {
-        true => document(image),
-        false => json!({
+    let shown = |image: &ImageSummary| {
+        json!({
             "name": if image.is_replaced { format!("{} (replaced)", image.name) } else { image.name.clone() },
             "digest": image.digest.get(7..19),
             "platforms": image.platforms.join(","),
             "size": binary_size(image.size_bytes),
             "pushed_at": Timestamp(image.pushed_ms / 1000 * 1000),
             "services": image.services.join(","),
-        }),
+        })
     };
     let columns = [
         ("NAME", "name"),
@@ -122,7 +114,8 @@ fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> Res
         ("USED BY", "services"),
     ];
     let rows: Vec<_> = images.iter().map(shown).collect();
-    context.out.rows(&columns, &rows).map(drop)
+    let text = if is_quiet { Text::of(images.iter().map(reference)) } else { Text::table(&columns, &rows) };
+    context.ui.report(&images.iter().map(document).collect(), text)
 }
 
 /// The versions that a word of `rm` means.
@@ -151,10 +144,8 @@ fn remove(context: &mut CommandContext, images: &[&ImageSummary]) -> Result<(), 
     }
     // Otherwise the managers delete what is left of unfinished pushes within the hour.
     let _ = context.client.dialer().request(Request::Collect, context.timeout).and_then(|stream| stream.receive());
-    match context.out.json {
-        true => context.out.document(&images.iter().copied().map(document).collect()).map(drop),
-        false => images.iter().try_for_each(|image| context.out.line(&reference(image)).map(drop)),
-    }
+    let documents = images.iter().copied().map(document).collect();
+    context.ui.report(&documents, Text::of(images.iter().copied().map(reference)))
 }
 
 fn describe_pruning(removed_count: usize) -> String {

@@ -23,8 +23,7 @@ use skep_base::types::{Code, Kind, Object};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::heartbeat::Heartbeat;
-use skep_deploy::command::output::{Output, warn};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::images::pin::are_lookups_disabled;
 use skep_deploy::queries;
 use skep_deploy::stack::images::lookup::NAMES_AT_ONCE;
@@ -59,25 +58,21 @@ pub fn run(context: &mut CommandContext, args: &OutdatedArgs) -> Result<(), Fail
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint("unset that variable"));
     }
     let services = read_services(context, args)?;
-    let heartbeat = Heartbeat::start(args.quiet || context.out.json, "asking the registries");
+    let heartbeat = context.ui.heartbeat(args.quiet, "asking the registries");
     let checked = check(context, services)?;
     drop(heartbeat);
 
     let rows: Vec<Value> = checked.iter().map(Checked::row).collect();
-    let out = &mut context.out;
+    let ui = &context.ui;
     if let Some(format) = args.format.get(args.quiet) {
-        format.print_own(out, &COLUMNS, &rows)?;
-    } else if out.json {
-        out.rows(&COLUMNS, &rows)?;
+        format.print_own(ui, &COLUMNS, &rows)?;
     } else if args.quiet {
-        for outdated in checked.iter().filter(|one| one.answer.state == ImageState::Outdated) {
-            out.line(outdated.name())?;
-        }
+        let outdated = checked.iter().filter(|one| one.answer.state == ImageState::Outdated);
+        ui.report(&rows.into(), Text::of(outdated.map(Checked::name)))?;
     } else {
-        print_table(out, &checked)?;
+        ui.report(&rows.into(), table(&checked))?;
     }
-    out.flush()?;
-    report_failures(out.json, &checked)
+    report_failures(ui, &checked)
 }
 
 impl Checked {
@@ -202,7 +197,7 @@ const fn explain(state: ImageState) -> &'static str {
     }
 }
 
-fn print_table(out: &mut Output, checked: &[Checked]) -> Result<(), Failure> {
+fn table(checked: &[Checked]) -> Text {
     let mut rows = Vec::new();
     for one in checked {
         let mut row = one.row();
@@ -210,7 +205,7 @@ fn print_table(out: &mut Output, checked: &[Checked]) -> Result<(), Failure> {
         row["latest"] = json!(one.answer.latest.as_ref().map(Digest::short));
         rows.push(row);
     }
-    out.rows(&COLUMNS, &rows)?;
+    let mut text = Text::table(&COLUMNS, &rows);
 
     let headings = [
         (ImageState::Outdated, "To take the new images:"),
@@ -220,21 +215,24 @@ fn print_table(out: &mut Output, checked: &[Checked]) -> Result<(), Failure> {
         let of_state = checked.iter().filter(|one| one.answer.state == state);
         let commands: Vec<String> = of_state.filter_map(Checked::command).collect();
         if !commands.is_empty() {
-            out.line(&format!("\n{heading}\n  {}", commands.join("\n  ")))?;
+            text.section(heading);
+            for command in commands {
+                text.line(format!("  {command}"));
+            }
         }
     }
-    Ok(())
+    text
 }
 
 /// Warns of each distinct reason why an image was not checked, and then fails.
-fn report_failures(json: bool, checked: &[Checked]) -> Result<(), Failure> {
+fn report_failures(ui: &Ui, checked: &[Checked]) -> Result<(), Failure> {
     let failed: Vec<&Checked> = checked.iter().filter(|one| one.answer.state.is_failure()).collect();
     if failed.is_empty() {
         return Ok(());
     }
     let reasons: BTreeSet<&str> = failed.iter().map(|one| one.answer.detail.as_str()).collect();
     for reason in reasons {
-        warn(json, reason);
+        ui.warn(reason);
     }
 
     let has = |state| failed.iter().any(|one| one.answer.state == state);

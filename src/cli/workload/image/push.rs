@@ -19,14 +19,13 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{cannot, repeatable};
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::progress::Progress;
 use skep_deploy::images::upload::{offer, send};
 use skep_manager::images::names::check_name;
 
 pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_quiet: bool) -> Result<(), Failure> {
     let shown = if source == Path::new("-") { "standard input".into() } else { source.to_string_lossy() };
-    let mut progress = Progress::new(is_quiet || context.out.json);
+    let mut progress = Progress::new(&context.ui, is_quiet);
     let mut read = || {
         name.map(check_name).transpose()?;
         let mut saved =
@@ -41,7 +40,7 @@ pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_q
     let (saved, images) = read.map_err(cannot("push", &shown))?;
     let mut rows = Vec::new();
     for warning in &saved.warnings {
-        warn(context.out.json, warning);
+        context.ui.warn(warning);
     }
     for SavedImage { names, version } in images {
         let pushed = push(context, &saved, &names, &version, &mut progress);
@@ -50,16 +49,13 @@ pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_q
         let size_bytes: u64 = version.blobs.iter().map(|blob| blob.size).sum();
         progress.note(&format!("{}: sent {} of {}", names[0], binary_size(sent_bytes), binary_size(size_bytes)));
         for name in names {
-            if !context.out.json {
-                context.out.line(&format!("{name}@{}", version.digest))?;
-                context.out.flush()?;
-            }
+            context.ui.print(format!("{name}@{}", version.digest))?;
             rows.push(
                 json!({ "name": name, "digest": version.digest, "size_bytes": size_bytes, "sent_bytes": sent_bytes }),
             );
         }
     }
-    if context.out.json { context.out.document(&rows.into()).map(drop) } else { Ok(()) }
+    context.ui.print_json(&rows.into())
 }
 
 /// Returns how many bytes were sent.
@@ -99,7 +95,7 @@ fn warn_of_shadowed(context: &mut CommandContext, name: &str) -> Result<(), Fail
             "{name} now means this image and not its registry's, also for the next deploy of {}",
             shadowed.join(", ")
         );
-        warn(context.out.json, &warning);
+        context.ui.warn(&warning);
     }
     Ok(())
 }

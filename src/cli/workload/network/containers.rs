@@ -11,7 +11,6 @@ use super::args::ContainerArgs;
 use skep_base::http::{Body, Request, Response, encode_path};
 use skep_base::types::Code;
 use skep_deploy::command::context::{CommandContext, DOCKER_SOCKET_FILE};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_transport::client::connect_unix;
 
@@ -43,7 +42,7 @@ fn call(context: &CommandContext, target: &ContainerArgs, action: &str, body: &V
         Err(error) => Failure::refused(Code::Unavailable, format!("{}: {error}", socket.display()))
             .with_hint("give the --data-dir or --docker-socket with which the node was started"),
     };
-    Err(failure.while_attempting(|| format!("cannot {action} container {}", clean(&target.container))))
+    Err(failure.while_attempting(|| format!("cannot {action} container {}", target.container)))
 }
 
 /// The Docker socket in the data directory, or else the one beside the control socket.

@@ -21,7 +21,6 @@ use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::rows;
 use skep_deploy::command::objects::SHORT_ID;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::steps::{ids, pairs};
 use skep_deploy::command::{parse, several};
 use skep_manager::settings;
@@ -30,7 +29,7 @@ pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended 
     match command {
         NetworkCommand::Create(args) => {
             for warning in &settings::warnings::of_network(&spec(args)) {
-                warn(context.out.json, warning);
+                context.ui.warn(warning);
             }
             let names = std::slice::from_ref(&args.name);
             several::write_each(context, names, &args.write, "create network", |context, _| {
@@ -89,16 +88,16 @@ fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
     let is_encrypted = |network: &Network| !network.is_host() && (encrypts_all || network.spec.is_encrypted());
     if let Some(format) = args.format.get(args.quiet) {
         return format.print(
-            &mut context.out,
+            &context.ui,
             &rows::NETWORK,
             networks.iter().map(|it| rows::network(it, is_encrypted(it), args.no_trunc)),
         );
     }
-    if args.quiet && !context.out.json {
+    if context.ui.is_brief(args.quiet) {
         return ids(context, networks.iter().map(|network| network.id));
     }
-    let is_whole = args.no_trunc || context.out.json;
-    context.out.rows(&COLUMNS, &networks.iter().map(|it| row(it, is_encrypted(it), is_whole)).collect::<Vec<_>>())?;
+    let is_whole = context.ui.pick(true, args.no_trunc);
+    context.ui.rows(&COLUMNS, &networks.iter().map(|it| row(it, is_encrypted(it), is_whole)).collect::<Vec<_>>())?;
     DONE
 }
 

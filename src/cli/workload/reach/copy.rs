@@ -20,7 +20,7 @@ use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{Output, tell, warn};
+use skep_deploy::command::ui::Ui;
 use skep_transport::client::of_manager;
 use skep_transport::stream::files::{self, Copied};
 use skep_transport::stream::{Stream, unexpected};
@@ -51,7 +51,7 @@ struct Place {
     path: String,
 }
 
-pub fn run(common: &Common, CopyArgs { source, destination, .. }: &CopyArgs, out: Output) -> Ended {
+pub fn run(common: &Common, CopyArgs { source, destination, .. }: &CopyArgs, ui: &Ui) -> Ended {
     let (word, direction, action) = match (&source.target, &destination.target) {
         (Some(word), None) => (word, "from", CopyAction::Read { path: source.path.clone() }),
         (None, Some(word)) => {
@@ -62,29 +62,25 @@ pub fn run(common: &Common, CopyArgs { source, destination, .. }: &CopyArgs, out
                 .with_hint("write that one as SERVICE:PATH, and begin a local path that has a colon with ./"));
         }
     };
-    let context = &mut CommandContext::open(common, out)?;
+    let context = &mut CommandContext::open(common, ui)?;
     let (target, copied) =
         copy(context, word, &action, &destination.path).map_err(cannot(&format!("copy {direction}"), word))?;
     if copied.skipped > 0 {
-        warn(common.json, &format!("sockets, pipes and devices were left out: {}", copied.skipped));
+        ui.warn(&format!("sockets, pipes and devices were left out: {}", copied.skipped));
     }
     if destination.target.is_some() && target.has_others() {
-        warn(common.json, "the service's other tasks have not got the copy; name each as SERVICE.SLOT");
+        ui.warn("the service's other tasks have not got the copy; name each as SERVICE.SLOT");
     }
-    if common.json {
-        let mut document = serde_json::json!(copied);
-        document["task"] = serde_json::json!(target.task.task.id);
-        context.out.document(&document)?;
-        context.out.flush()?;
-    } else {
-        let noun = if copied.files == 1 { "file" } else { "files" };
-        tell(&format!(
-            "copied {} {noun} ({}) {direction} {}",
-            copied.files,
-            binary_size(copied.bytes),
-            target.describe()
-        ));
-    }
+    let mut document = serde_json::json!(copied);
+    document["task"] = serde_json::json!(target.task.task.id);
+    ui.print_json(&document)?;
+    let noun = if copied.files == 1 { "file" } else { "files" };
+    ui.note(format!(
+        "copied {} {noun} ({}) {direction} {}",
+        copied.files,
+        binary_size(copied.bytes),
+        target.describe()
+    ));
     DONE
 }
 

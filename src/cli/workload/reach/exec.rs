@@ -27,8 +27,8 @@ use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{Output, tell};
 use skep_deploy::command::terminal::{self, RawMode};
+use skep_deploy::command::ui::Ui;
 use skep_transport::client::of_manager;
 use skep_transport::stream::{Stream, unexpected};
 
@@ -65,7 +65,7 @@ impl SessionArgs {
 }
 
 /// Returns the command's exit code, or an error with the code for it.
-pub fn run(common: &Common, args: &ExecArgs, out: Output) -> Result<u8, (Failure, u8)> {
+pub fn run(common: &Common, args: &ExecArgs, ui: &Ui) -> Result<u8, (Failure, u8)> {
     let (word, command) = args.words.split_first().expect("clap demands two");
     let argv = command.strip_prefix(&["--".to_owned()]).unwrap_or(command).to_vec();
     let failed = |failure: Failure| (cannot("exec in", word)(failure), FAILED);
@@ -75,13 +75,13 @@ pub fn run(common: &Common, args: &ExecArgs, out: Output) -> Result<u8, (Failure
         ));
     }
     let (spec, has_input) = args.session.spec(argv);
-    let mut context = CommandContext::open(common, out).map_err(failed)?;
+    let mut context = CommandContext::open(common, ui).map_err(failed)?;
     let target = Target::find(&mut context, word).map_err(failed)?;
     let timeout = context.timeout;
     let dialer = context.client.dialer();
     drop(context);
     let request = |task: &Task| dialer.reach(task, TaskAction::Exec(spec.clone()), timeout);
-    let (stream, first) = start(target, request, common.json).map_err(failed)?;
+    let (stream, first) = start(target, request, ui).map_err(failed)?;
     exit_code(attach(&stream, first, has_input, spec.terminal.is_some()), failed)
 }
 
@@ -100,15 +100,15 @@ pub(super) fn exit_code(
 fn start(
     mut target: Target,
     request: impl Fn(&Task) -> Result<Stream, Status>,
-    is_quiet: bool,
+    ui: &Ui,
 ) -> Result<(Stream, Message), Failure> {
     loop {
         let stream = request(&target.task.task)?;
         match stream.receive().map_err(of_manager) {
             Err(status) if status.code == Code::PermissionDenied => target = target.on_another_node().ok_or(status)?,
             first => {
-                if target.is_chosen && !is_quiet {
-                    tell(&format!("skep: using task {}", target.describe()));
+                if target.is_chosen {
+                    ui.note(format!("skep: using task {}", target.describe()));
                 }
                 return Ok((stream, first?));
             }

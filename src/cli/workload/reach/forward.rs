@@ -21,7 +21,6 @@ use skep_base::types::{Code, Status};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::{Ended, Exit, Failure};
-use skep_deploy::command::output::warn;
 use skep_transport::client::{ClientError, Dialer, of_manager};
 use skep_transport::stream::{join_socket, unexpected};
 
@@ -46,7 +45,6 @@ pub fn run(context: &mut CommandContext, args: &ForwardArgs) -> Ended {
         listeners.extend(listen(*local, *port).map_err(attempt())?.into_iter().map(|listener| (listener, *port)));
     }
     announce(context, &listeners, &target)?;
-    let json = context.out.json;
     let timeout = context.timeout;
     let open = Arc::new(());
     let denial = Arc::new(OnceLock::<Status>::new());
@@ -65,7 +63,7 @@ pub fn run(context: &mut CommandContext, args: &ForwardArgs) -> Ended {
         for (listener, port) in &listeners {
             while let Ok((socket, _)) = listener.accept() {
                 if Arc::strong_count(&open) > MAX_CONNECTIONS {
-                    warn(json, &format!("closing a connection, because {MAX_CONNECTIONS} are open"));
+                    context.ui.warn(&format!("closing a connection, because {MAX_CONNECTIONS} are open"));
                     continue;
                 }
                 let dialer = context.client.dialer();
@@ -73,17 +71,18 @@ pub fn run(context: &mut CommandContext, args: &ForwardArgs) -> Ended {
                 let port = *port;
                 let open = open.clone();
                 let denial = denial.clone();
+                let ui = context.ui.clone();
                 let forward = move || {
                     match forward(&dialer, &task, port, &socket, timeout) {
                         Ok(()) => {}
                         Err(status) if status.code == Code::PermissionDenied => {
                             denial.get_or_init(|| status);
                         }
-                        Err(status) => warn(json, &format!("a connection to port {port} has failed: {status}")),
+                        Err(status) => ui.warn(&format!("a connection to port {port} has failed: {status}")),
                     }
                     drop(open);
                 };
-                thread::spawn("forward", forward).map_or_else(|error| warn(json, &describe(&error)), drop);
+                thread::spawn("forward", forward).map_or_else(|error| context.ui.warn(&describe(&error)), drop);
             }
         }
     }
@@ -147,14 +146,12 @@ fn announce(context: &mut CommandContext, listeners: &[(TcpListener, u16)], targ
     let addresses = listeners.iter().filter_map(|(listener, port)| Some((listener.local_addr().ok()?, port)));
     for (local, port) in addresses.filter(|(local, _)| local.is_ipv4()) {
         let task = &target.task;
-        match context.out.json {
-            true => context.out.record(
-                &json!({ "local": local, "port": port, "task": task.task.id, "name": task.name, "node": task.node_name }),
-            ),
-            false => context.out.line(&format!("forwarding {local} to port {port} of {}", target.describe())),
-        }?;
+        context.ui.stream(
+            || json!({ "local": local, "port": port, "task": task.task.id, "name": task.name, "node": task.node_name }),
+            || format!("forwarding {local} to port {port} of {}", target.describe()),
+        )?;
     }
-    context.out.flush().map(drop)
+    context.ui.flush().map(drop)
 }
 
 /// The local port, and the task's.

@@ -17,15 +17,14 @@ use skep_base::types::{Code, ObjectId};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{Output, tell};
 use skep_deploy::command::progress::Progress;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::tools;
 use skep_transport::client::{Client, of_manager};
 
 /// Returns the command's exit code, or an error with the code for it.
-pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failure, u8)> {
+pub fn run(common: &Common, args: &OneOffArgs, ui: &Ui) -> Result<u8, (Failure, u8)> {
     let (service, command) = args.words.split_first().expect("clap demands one");
     let argv = command.strip_prefix(&["--".to_owned()]).unwrap_or(command).to_vec();
     let failed = |failure: Failure| (cannot("run a command of service", service)(failure), FAILED);
@@ -34,15 +33,15 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
     let mut overrides = Overrides { command, entrypoint, node: args.node.clone() };
     if let Some(key) = &args.key {
         let project = &args.session.project;
-        tools::provide(common, project.files(), project.stack.as_deref(), key, service).map_err(failed)?;
+        tools::provide(common, ui, project.files(), project.stack.as_deref(), key, service).map_err(failed)?;
     }
-    let context = CommandContext::open(common, out).map_err(failed)?;
+    let context = CommandContext::open(common, ui).map_err(failed)?;
     if args.detach {
         return detach(context, service, overrides).map(|()| 0).map_err(failed);
     }
     let CommandContext { client, timeout, .. } = context;
     let mut lease = Lease::take(client, service, Step::Create(overrides.clone().into()), timeout).map_err(failed)?;
-    let task = lease.await_start(common.json).map_err(failed)?;
+    let task = lease.await_start(ui).map_err(failed)?;
     let action = match task.spec.container().filter(|container| container.is_host()) {
         Some(process) => {
             if overrides.keeps_command() {
@@ -63,17 +62,12 @@ pub fn run(common: &Common, args: &OneOffArgs, out: Output) -> Result<u8, (Failu
 
 /// Starts a task that outlives this command, and prints its id.
 fn detach(context: CommandContext, service: &str, overrides: Overrides) -> Result<(), Failure> {
-    let CommandContext { client, timeout, mut out, .. } = context;
+    let CommandContext { client, timeout, ui, .. } = context;
     let mut lease = Lease::take(client, service, Step::CreateDetached(overrides.into()), timeout)?;
-    let id = lease.await_start(out.json)?.id;
+    let id = lease.await_start(&ui)?.id;
     lease.keeps_task = true;
-    if out.json {
-        out.document(&serde_json::json!({ "id": id }))?;
-    } else {
-        tell(&format!("skep: `skep task logs --follow {id}` shows its output"));
-        out.line(&id.to_string())?;
-    }
-    out.flush().map(drop)
+    ui.note(format!("skep: `skep task logs --follow {id}` shows its output"));
+    ui.report(&serde_json::json!({ "id": id }), id.to_string())
 }
 
 /// Dropping it removes the task. If this process is killed, the leader does.
@@ -101,8 +95,8 @@ impl Lease {
     }
 
     /// Returns the task once it waits for its client, or has started without one.
-    fn await_start(&mut self, is_quiet: bool) -> Result<Task, Failure> {
-        let mut progress = Progress::new(is_quiet);
+    fn await_start(&mut self, ui: &Ui) -> Result<Task, Failure> {
+        let mut progress = Progress::new(ui, false);
         let began = monotonic();
         let mut unblocked_at = monotonic();
         let ended = loop {
@@ -116,8 +110,7 @@ impl Lease {
             let status = &task.status;
             let is_process = task.spec.container().is_some_and(ContainerSpec::is_host);
             let place = if node_name.is_empty() { String::new() } else { format!("node {node_name}: ") };
-            let text =
-                clean(&format!("{place}{}", if status.error.is_empty() { &status.message } else { &status.error }));
+            let text = format!("{place}{}", if status.error.is_empty() { &status.message } else { &status.error });
             if status.error.is_empty() || status.state > TaskState::Assigned {
                 unblocked_at = monotonic();
             }

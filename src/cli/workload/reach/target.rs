@@ -5,7 +5,6 @@ use skep_base::types::Code;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::{TaskFilter, TaskSummary};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 
 pub struct Target {
@@ -62,7 +61,7 @@ impl Target {
             Some(task) => Ok(Self { task, is_chosen: true, others: tasks.collect() }),
             None if parts.len() > 1 => Self::named(context.client.task(word, stale, timeout)?),
             None => Err(Failure::refused(Code::FailedPrecondition, "none of its tasks is running")
-                .with_hint(format!("`skep service why {}` says why", clean(word)))),
+                .with_hint(format!("`skep service why {word}` says why"))),
         }
     }
 
@@ -92,7 +91,7 @@ impl Target {
     pub fn describe(&self) -> String {
         let TaskSummary { task, name, node_name, .. } = &self.task;
         let name = if task.is_global() { &task.service_annotations.name } else { name };
-        clean(&format!("{name} on node {node_name}"))
+        format!("{name} on node {node_name}")
     }
 }
 

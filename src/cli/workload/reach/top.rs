@@ -16,10 +16,9 @@ use skep_base::sys::ready::{self, Interest};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::size::binary_size;
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
-use skep_deploy::command::output::{table, warn};
 use skep_deploy::command::terminal::{self, RawMode};
+use skep_deploy::command::ui::{Text, fitting};
 use skep_transport::client::{Figures, UsageReport, UsageSampler};
 
 #[derive(Clone, Debug, Args)]
@@ -69,7 +68,7 @@ pub fn run(context: &mut CommandContext, args: &TopArgs) -> Ended {
     let first = sample(context);
     let first = first.map_err(|failure| failure.while_attempting(|| "cannot read what the tasks use".to_owned()))?;
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-    if !args.once && !context.out.json && terminal::is_interactive() && !is_dumb {
+    if context.ui.shows_progress(args.once) && terminal::is_interactive() && !is_dumb {
         return live(args.view, first, || sample(context));
     }
     let report = if first.tasks.is_empty() {
@@ -79,12 +78,9 @@ pub fn run(context: &mut CommandContext, args: &TopArgs) -> Ended {
         sample(context)?
     };
     for text in silences(&report) {
-        warn(context.out.json, &text);
+        context.ui.warn(&text);
     }
-    match context.out.json {
-        true => context.out.document(&rows(&report, args.view).into_iter().map(|(row, _)| row).collect())?,
-        false => context.out.text(&text(&report, args.view))?,
-    };
+    context.ui.report(&rows(&report, args.view).into_iter().map(|(row, _)| row).collect(), text(&report, args.view))?;
     DONE
 }
 
@@ -161,14 +157,15 @@ fn screen(report: &Result<UsageReport, Failure>, view: View) -> String {
             lines.push(String::new());
             lines.extend(text(report, view).lines().map(str::to_owned));
         }
-        Err(failure) => lines.push(clean(&format!("no figures: {}", failure.message))),
+        Err(failure) => lines.push(format!("no figures: {}", failure.message)),
     }
     let room = usize::from(size.rows).max(2);
     if lines.len() > room {
         let hidden = lines.split_off(room - 1).len();
         lines.push(format!("and {hidden} more"));
     }
-    let cut = lines.iter().map(|line| line.chars().take(usize::from(size.columns) - 1).collect::<String>());
+    let lines = Text::of(lines);
+    let cut = lines.lines().map(|line| fitting(line, usize::from(size.columns) - 1));
     format!("\x1b[H{}\x1b[J", cut.collect::<Vec<_>>().join("\x1b[K\r\n"))
 }
 
@@ -178,7 +175,7 @@ fn draw(text: &str) {
 }
 
 fn silences(report: &UsageReport) -> impl Iterator<Item = String> {
-    report.silent.iter().map(|(node, why)| clean(&format!("no figures from node {node}: {why}")))
+    report.silent.iter().map(|(node, why)| format!("no figures from node {node}: {why}"))
 }
 
 /// Each row as JSON, with its figures, in the order of the view.
@@ -213,7 +210,7 @@ fn rows(report: &UsageReport, view: View) -> Vec<(Value, Figures)> {
     rows
 }
 
-fn text(report: &UsageReport, view: View) -> String {
+fn text(report: &UsageReport, view: View) -> Text {
     let names: &[(&str, &str)] = match view.by {
         By::Task => &[("TASK", "name"), ("NODE", "node")],
         By::Service => &[("SERVICE", "service"), ("TASKS", "tasks")],
@@ -235,7 +232,7 @@ fn text(report: &UsageReport, view: View) -> String {
         }
         row
     });
-    table(&[names, &figures].concat(), &shown.collect::<Vec<_>>())
+    Text::table(&[names, &figures].concat(), &shown.collect::<Vec<_>>())
 }
 
 const KEYS: &str = "rows: [t]ask [s]ervice [n]ode   sort: [c]pu [m]emory [r]estarts n[a]me   [q]uit";

@@ -19,13 +19,11 @@ use skep_base::types::{Code, Kind, ObjectId, Revision};
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, cannot};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::heartbeat::Heartbeat;
-use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::pinned;
 use skep_deploy::command::port_warnings::{PortChange, warn_of_ports};
 use skep_deploy::command::protections::{self, Consent};
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::images::pin;
 use skep_deploy::sites::SiteCheck;
 use skep_deploy::stack::{Loss, NAMESPACE_LABEL};
@@ -50,18 +48,18 @@ pub fn create(
     image::note_written_digest(&mut spec);
     let mut unresolved = Vec::new();
     if resolves {
-        let _heartbeat = Heartbeat::start(args.change.wait.quiet || context.out.json, "looking up the image");
+        let _heartbeat = context.ui.heartbeat(args.change.wait.quiet, "looking up the image");
         unresolved = pin::pin(context, [&mut spec], asks_registries, &BTreeSet::new())
             .map_err(cannot("create service", &name))?;
         let followed = image::follow(context, None, &mut spec, asks_registries);
         unresolved.extend(followed.map_err(cannot("create service", &name))?);
     }
     for warning in warnings.iter().chain(&unresolved) {
-        warn(context.out.json, warning);
+        context.ui.warn(warning);
     }
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     for warning in applied.map_err(cannot("create service", &name))? {
-        warn(context.out.json, &warning);
+        context.ui.warn(&warning);
     }
     data::follow(context, None, &mut spec).map_err(cannot("create service", &name))?;
     exposure::complete(None, &mut spec);
@@ -173,7 +171,7 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         };
 
         for warning in &warnings {
-            warn(context.out.json, warning);
+            context.ui.warn(warning);
         }
         if let Some(spec) = &published {
             warn_of_ports(context, &[(spec, PortChange::Publishes)]);
@@ -203,7 +201,7 @@ fn edit_spec(
 
     let resolves = !flags.settings.container.no_resolve_image;
     let asks_registries = resolves && !pin::are_lookups_disabled();
-    let heartbeat = Heartbeat::start(args.change.wait.quiet || context.out.json, "looking up the image");
+    let heartbeat = context.ui.heartbeat(args.change.wait.quiet, "looking up the image");
     if flags.image.is_some() {
         image::note_written_digest(spec);
     }
@@ -290,7 +288,7 @@ fn confirm(
     }
     let stack = old.annotations.labels.get(NAMESPACE_LABEL).map(String::as_str);
     let consent = Consent::of(context, stack, assumes_yes, Consent::Missing { hint })?;
-    Ok(protections::confirm_losses(context.out.json, &losses, "Change the service all the same?", consent)?)
+    Ok(protections::confirm_losses(&context.ui, &losses, "Change the service all the same?", consent)?)
 }
 
 /// Moves tasks of a service so that they are spread evenly. With `dry_run` it only lists the moves.
@@ -308,13 +306,12 @@ pub fn rebalance(
         context.client.service(service, true, context.timeout).map(|summary| summary.service.spec.annotations.name);
     let name = name.unwrap_or_else(|_| service.to_owned());
     pinned::report(context, |volume| volume.services.contains(&name), "its tasks stay there");
-    if moves.is_empty() && !context.out.json && !args.wait.quiet {
-        tell(&format!("{}: no task needs to move", clean(service)));
+    if moves.is_empty() && !args.wait.quiet {
+        context.ui.note(format!("{service}: no task needs to move"));
     }
     if dry_run {
         let rows: Vec<Value> = moves.iter().map(|planned| json!(planned)).collect();
-        context.out.rows(&[("TASK", "task"), ("NAME", "name"), ("FROM", "from"), ("TO", "to")], &rows)?;
-        context.out.flush()?;
+        context.ui.rows(&[("TASK", "task"), ("NAME", "name"), ("FROM", "from"), ("TO", "to")], &rows)?;
         return Ok(());
     }
     let tasks = moves.iter().map(|planned| planned.task).collect();
@@ -354,7 +351,7 @@ fn confirm_removal(context: &mut CommandContext, services: &[String]) -> Result<
             Err(error) => return Err(cannot("remove service", service)(error)),
         }
     }
-    protections::confirm_services(context.out.json, "remove", &specs, &protected)
+    protections::confirm_services(&context.ui, "remove", &specs, &protected)
 }
 
 /// Makes the writes, each for the service that is named with it, and waits for `goal` unless the command is detached.
@@ -426,16 +423,15 @@ fn write_each<'a>(
 /// Prints the ids of the written services. `is_list` makes the JSON an array. The output is flushed, so that a script
 /// has the ids even if the wait is interrupted.
 pub(super) fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result<(), Failure> {
+    show_as(&context.ui, done, is_list, Text::of(done.iter().map(|written| written.id.to_string())))
+}
+
+/// Like [`show`], with another `text` for people.
+pub(super) fn show_as(ui: &Ui, done: &[Written], is_list: bool, text: Text) -> Result<(), Failure> {
     let rows: Vec<Value> =
         done.iter().map(|written| json!({ "id": written.id, "version": written.revision })).collect();
-    if !context.out.json {
-        for written in done {
-            context.out.line(&written.id.to_string())?;
-        }
-    } else if let Some(first) = rows.first() {
-        context.out.document(&if is_list { json!(rows) } else { first.clone() })?;
-    }
-    context.out.flush().map(drop)
+    let Some(first) = rows.first() else { return Ok(()) };
+    ui.report(&if is_list { json!(rows) } else { first.clone() }, text)
 }
 
 /// Returns what to wait for after a write. The service is named by its id, because its name may pass to another

@@ -19,9 +19,7 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, Object};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::error::{CommandError, cannot};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{tell, warn};
 use skep_deploy::stack::versions::{self, FOLLOWED_LABEL, StoredData, VERSION_OF_LABEL};
 use skep_deploy::wait::{Goal, Target, Waiter};
 use skep_transport::client::ClientError;
@@ -45,29 +43,24 @@ pub fn update(
         && let Some(stack) = original.stack()
     {
         let advice = "change the data there too, or the next deploy will want to bring the file's data back";
-        warn(context.out.json, &format!("the file of stack {stack} may define {}: {advice}", original.name()));
+        context.ui.warn(&format!("the file of stack {stack} may define {}: {advice}", original.name()));
     }
     let (targets, updated) = update_services(context, &family).map_err(|failure| {
         let hint = format!("{} is stored; the same command updates the remaining services", newest.name());
         let failure = cannot(&action, name)(failure);
         if failure.hint.is_empty() || failure.change.is_some() { failure.with_hint(hint) } else { failure }
     })?;
-    if context.out.json {
-        let document = json!({ "id": newest.id, "name": newest.name(), "created": is_new, "services": updated });
-        context.out.document(&document)?;
-    } else {
-        context.out.line(&newest.id.to_string())?;
-        if !wait.is_some_and(|args| args.quiet) {
-            let state = if is_new { "is the new version" } else { "has this data already" };
-            let services = if updated.is_empty() { "no service".to_owned() } else { updated.join(", ") };
-            tell(&clean(&format!("{} {state}; updating {services}", newest.name())));
-        }
+    let document = json!({ "id": newest.id, "name": newest.name(), "created": is_new, "services": updated });
+    context.ui.report(&document, newest.id.to_string())?;
+    if !wait.is_some_and(|args| args.quiet) {
+        let state = if is_new { "is the new version" } else { "has this data already" };
+        let services = if updated.is_empty() { "no service".to_owned() } else { updated.join(", ") };
+        context.ui.note(format!("{} {state}; updating {services}", newest.name()));
     }
-    context.out.flush()?;
     if let Some(waiter) = waiter {
         waiter.wait(context, &targets)?;
         if let Err(error) = remove_old(context, &all, &family) {
-            warn(context.out.json, &format!("old versions stay until the next update: {}", error.status().message));
+            context.ui.warn(&format!("old versions stay until the next update: {}", error.status().message));
         }
     }
     Ok(())
@@ -192,7 +185,7 @@ fn update_service(
         }
         if spec.mode.is_job() && SCHEDULE.of(&spec.annotations.labels).is_none() {
             let why = "an update would run it again; its next deploy gives it the new version";
-            warn(context.out.json, &format!("the job {name} keeps its version, because {why}"));
+            context.ui.warn(&format!("the job {name} keeps its version, because {why}"));
             return Ok(None);
         }
 

@@ -12,10 +12,9 @@ use skep_base::sys::thread;
 use skep_base::types::event::{Event, Gap, Item, Kind, Level, Query};
 use skep_base::types::{ObjectId, Timestamp};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::{Format, FormatArg};
-use skep_deploy::command::output::{Output, Written, is_read, tell, warn};
+use skep_deploy::command::ui::{Ui, Written};
 use skep_deploy::syntax::values;
 
 #[derive(Clone, Debug, Args)]
@@ -63,10 +62,9 @@ pub fn events(context: &mut CommandContext, args: &EventsArgs) -> Ended {
         query.service = name_of(context, id, context.timeout).or(query.service);
     }
     if args.follow {
-        exit_when_unread();
+        exit_when_unread(context.ui.clone());
     }
-    let mut printer =
-        EventPrinter { out: &mut context.out, format, rows: Vec::new(), is_caught_up: false, is_empty: true };
+    let mut printer = EventPrinter { ui: &context.ui, format, rows: Vec::new(), is_caught_up: false, is_empty: true };
     let mut failure = None;
     let read = context.client.events(&query, context.timeout, |item| match printer.take(item) {
         Ok(Written::Yes) => ControlFlow::Continue(()),
@@ -75,10 +73,10 @@ pub fn events(context: &mut CommandContext, args: &EventsArgs) -> Ended {
             ControlFlow::Break(())
         }
     });
-    if printer.is_empty && printer.is_caught_up && !args.follow && !printer.out.json && query.limit != Some(0) {
-        tell("no events match");
+    if printer.is_empty && printer.is_caught_up && !args.follow && query.limit != Some(0) {
+        context.ui.note("no events match");
     }
-    context.out.flush()?;
+    context.ui.flush()?;
     read.map_err(|error| Failure::from(error).while_attempting(|| "cannot read the events".to_owned()))?;
     failure.map_or(DONE, Err)
 }
@@ -98,7 +96,7 @@ pub(super) fn line(event: &Event) -> String {
     };
     let user = if event.user.is_empty() { String::new() } else { format!("{} ", event.user) };
     let outcome = if event.outcome.is_empty() { String::new() } else { format!(" [{}]", in_words(&event.outcome)) };
-    clean(&format!("{} {mark} {:<7} {user}{}{outcome}", seconds(event.time), event.kind.name(), event.text))
+    format!("{} {mark} {:<7} {user}{}{outcome}", seconds(event.time), event.kind.name(), event.text)
 }
 
 /// Spells the name of an error code as words, such as `permission denied`. Any other outcome stays as it is.
@@ -164,7 +162,7 @@ impl EventsArgs {
 
 /// Prints the events and the gaps of the history as they arrive.
 struct EventPrinter<'a> {
-    out: &'a mut Output,
+    ui: &'a Ui,
     format: Option<&'a Format>,
     /// The events that `format` has yet to print. It gets all stored events together, so that it can align them.
     rows: Vec<Value>,
@@ -181,8 +179,7 @@ impl EventPrinter<'_> {
         self.is_caught_up |= item == Item::CaughtUp;
         let written = match (&item, self.format) {
             (Item::CaughtUp, _) => Written::Yes,
-            (Item::Event(event), None) if self.out.json => self.out.record(&document(event))?,
-            (Item::Event(event), None) => self.out.line(&line(event))?,
+            (Item::Event(event), None) => self.ui.stream(|| document(event), || line(event))?,
             (Item::Event(event), Some(_)) => {
                 let mut row = document(event);
                 let fields = row.as_object_mut().into_iter().flat_map(|row| row.values_mut());
@@ -192,28 +189,26 @@ impl EventPrinter<'_> {
                 self.rows.push(row);
                 Written::Yes
             }
-            (Item::Gap(gap), None) if self.out.json => {
+            (Item::Gap(gap), None) => {
                 let mut fields = json!(gap);
                 fields["text"] = gap.what().into();
-                self.out.record(&json!({ "gap": fields }))?
+                self.ui.stream(|| json!({ "gap": fields }), || format!("gap: {}", describe_gap(gap)))?
             }
-            (Item::Gap(gap), None) => self.out.line(&format!("gap: {}", describe_gap(gap)))?,
             (Item::Gap(gap), Some(_)) => {
-                warn(self.out.json, &describe_gap(gap));
+                self.ui.warn(&describe_gap(gap));
                 Written::Yes
             }
         };
         if !self.is_caught_up || matches!(written, Written::Closed) {
             return Ok(written);
         }
-        // The format is not printed without rows, except as JSON. A template would then be checked against the default
-        // columns alone.
+        // Without rows, a template would be checked against the default columns alone. `--json` is refused in any case.
         if let Some(format) = self.format
-            && (!self.rows.is_empty() || self.out.json)
+            && self.ui.pick(true, !self.rows.is_empty())
         {
-            format.print_own(self.out, COLUMNS, &std::mem::take(&mut self.rows))?;
+            format.print_own(self.ui, COLUMNS, &std::mem::take(&mut self.rows))?;
         }
-        self.out.flush()
+        self.ui.flush()
     }
 }
 
@@ -224,7 +219,7 @@ fn describe_gap(gap: &Gap) -> String {
         (None, Some(until)) => format!("before {until}, "),
         (None, None) => String::new(),
     };
-    clean(&format!("{when}{}", gap.what()))
+    format!("{when}{}", gap.what())
 }
 
 /// Formats a time to the second, in a form that `--since` accepts.
@@ -243,12 +238,12 @@ fn name(text: &str) -> Result<String, String> {
 
 /// Starts a thread that ends the process when the reader of standard output has gone. In a quiet swarm there is nothing
 /// to write, so no failed write would reveal that.
-fn exit_when_unread() {
+fn exit_when_unread(ui: Ui) {
     // If the thread cannot start, the command ends when it fails to write the next event.
-    let _ = thread::spawn("stdout", || {
+    let _ = thread::spawn("stdout", move || {
         let stdout = std::io::stdout();
         while poll(&mut [PollFd::new(&stdout, PollFlags::HUP)], None) == Err(rustix::io::Errno::INTR) {}
-        if !is_read(&stdout) {
+        if !ui.is_read() {
             std::process::exit(0);
         }
     });

@@ -5,7 +5,7 @@
 //! output is no terminal.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal as _, Write as _, stderr, stdout};
+use std::io::{IsTerminal as _, stderr, stdout};
 
 use serde_json::json;
 
@@ -17,8 +17,8 @@ use skep_base::types::workload::{LogLine, LogStream, TaskFilter};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::objects::SHORT_ID;
-use skep_deploy::command::output::{Output, Written, is_read, warn};
 use skep_deploy::command::tasks::sanitize;
+use skep_deploy::command::ui::{Ui, Written};
 use skep_transport::client::{LogEvent, LogOptions, Logs};
 
 /// Prints the lines of the tasks that `filter` selects.
@@ -31,32 +31,32 @@ pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -
     options.stale = context.stale;
     context.client.remember_reads();
     let hidden = if tail.is_some() && args.since.is_none() { past::tasks(context, &filter)? } else { BTreeSet::new() };
-    let out = &mut context.out;
-    context.client.read_logs(filter, options, context.timeout, |logs| print_all(out, logs, &hidden, args))?
+    let ui = &context.ui;
+    context.client.read_logs(filter, options, context.timeout, |logs| print_all(ui, logs, &hidden, args))?
 }
 
 /// Prints the lines of `logs`, except those of the `hidden` tasks.
-fn print_all(out: &mut Output, logs: &mut Logs, hidden: &BTreeSet<ObjectId>, args: &LogArgs) -> Result<(), Failure> {
+fn print_all(ui: &Ui, logs: &mut Logs, hidden: &BTreeSet<ObjectId>, args: &LogArgs) -> Result<(), Failure> {
     let mut printer =
         LogPrinter { args, are_terminals: [stdout().is_terminal(), stderr().is_terminal()], in_line: [None; 2] };
     for event in logs {
         let written = match event? {
             LogEvent::Line { task, .. } if hidden.contains(&task) => Written::Yes,
-            LogEvent::Line { task, name, node_name, line } => printer.print(out, task, &name, &node_name, &line)?,
+            LogEvent::Line { task, name, node_name, line } => printer.print(ui, task, &name, &node_name, &line)?,
             LogEvent::NodeUnavailable { node_name, reason } => {
-                warn(out.json, &format!("node {node_name} does not answer, so its lines are missing: {reason}"));
+                ui.warn(&format!("node {node_name} does not answer, so its lines are missing: {reason}"));
                 Written::Yes
             }
             // This checks whether the reader has gone. If the tasks print nothing, no failed write would reveal that.
-            LogEvent::CaughtUp if !is_read(&stdout()) => Written::Closed,
-            LogEvent::CaughtUp => out.flush()?,
+            LogEvent::CaughtUp if !ui.is_read() => Written::Closed,
+            LogEvent::CaughtUp => ui.flush()?,
             _ => Written::Yes,
         };
         if let Written::Closed = written {
             return Ok(());
         }
     }
-    out.flush().map(drop)
+    ui.flush().map(drop)
 }
 
 struct LogPrinter<'a> {
@@ -68,15 +68,8 @@ struct LogPrinter<'a> {
 }
 
 impl LogPrinter<'_> {
-    fn print(
-        &mut self,
-        out: &mut Output,
-        task: ObjectId,
-        name: &str,
-        node: &str,
-        line: &LogLine,
-    ) -> Result<Written, Failure> {
-        if out.json {
+    fn print(&mut self, ui: &Ui, task: ObjectId, name: &str, node: &str, line: &LogLine) -> Result<Written, Failure> {
+        let record = || {
             let time = rfc3339_nanos(line.time_ns);
             let text = String::from_utf8_lossy(&line.text);
             let mut record =
@@ -84,8 +77,19 @@ impl LogPrinter<'_> {
             if line.is_partial {
                 record["partial"] = true.into();
             }
-            return out.record(&record);
-        }
+            record
+        };
+        ui.stream_raw(record, || self.print_text(ui, task, name, node, line))
+    }
+
+    fn print_text(
+        &mut self,
+        ui: &Ui,
+        task: ObjectId,
+        name: &str,
+        node: &str,
+        line: &LogLine,
+    ) -> Result<Written, Failure> {
         let is_stderr = line.stream == LogStream::Stderr;
         let stream = usize::from(is_stderr);
         let is_exact = self.args.raw && !self.are_terminals[stream];
@@ -105,12 +109,12 @@ impl LogPrinter<'_> {
             (head + &sanitize(&line.text) + "\n").into_bytes()
         };
         if !is_stderr {
-            return out.bytes(&bytes);
+            return ui.bytes(&bytes);
         }
         // Standard output is flushed first. Both streams may go to the same place, and the lines must stay in order
         // there.
-        let written = out.flush()?;
-        let _ = stderr().write_all(&bytes);
+        let written = ui.flush()?;
+        ui.error_bytes(&bytes);
         Ok(written)
     }
 }

@@ -23,22 +23,20 @@ mod why;
 pub use args::{ChangeArgs, LogArgs, ServiceCommand, TaskCommand, TaskListArgs, WaitArgs};
 pub use read::node_ps;
 
-use serde_json::Value;
-
 use skep_base::types::workload::TaskFilter;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, cannot};
 use skep_deploy::command::exit::{Exit, Failure};
-use skep_deploy::command::output::Output;
 use skep_deploy::command::tasks::of_task;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::wait::{Goal, Target, Waiter};
 
 /// Runs a subcommand of `skep service`.
-pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {
+pub fn service(common: &Common, command: &ServiceCommand, ui: &Ui) -> Result<Exit, CommandError> {
     // The connection is opened only after the files are read, so that it does not idle while a person types a file on
     // standard input.
-    let open = || CommandContext::open(common, out);
+    let open = || CommandContext::open(common, ui);
     match command {
         ServiceCommand::Create(args) => {
             let (spec, warnings) = spec::create(&args.flags).map_err(cannot("create service", &args.flags.name))?;
@@ -103,10 +101,6 @@ fn wait_for_services(context: &mut CommandContext, services: &[String], args: Wa
     let target = |service: &String| Target { service: service.clone(), goal: Goal::Settled, written: None };
     let targets: Vec<Target> = services.iter().map(target).collect();
     let converged = Waiter::new(context, args.options()).wait(context, &targets)?;
-    if context.out.json {
-        let document: Value = converged.iter().map(rows::service).collect();
-        context.out.document(&document)?;
-    }
-    context.out.flush()?;
+    context.ui.print_json(&converged.iter().map(rows::service).collect())?;
     Ok(())
 }

@@ -21,9 +21,10 @@ use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::nodes::resolve_self;
-use skep_deploy::command::output::word;
+use skep_deploy::command::objects::word;
 use skep_deploy::command::steps::ids;
 use skep_deploy::command::tasks::task_order;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::command::{format, objects, parse};
 
 /// Runs `skep service ls`.
@@ -33,13 +34,12 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     let mut services = listed.map_err(cannot("list", "services"))?;
     services.order_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
     if let Some(format) = args.format.get(args.quiet) {
-        format.print(&mut context.out, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
-    } else if args.quiet && !context.out.json {
+        format.print(&context.ui, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
+    } else if context.ui.is_brief(args.quiet) {
         ids(context, services.iter().map(|summary| summary.service.id))?;
     } else {
         service_table(context, &services)?;
     }
-    context.out.flush()?;
     Ok(())
 }
 
@@ -47,8 +47,8 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
 pub fn service_table(context: &mut CommandContext, services: &[ServiceSummary]) -> Result<(), Failure> {
     let mut services = services.to_vec();
     ports::add_those_of_old_tasks(context, &mut services)?;
-    let row = if context.out.json { rows::service } else { service_for_people };
-    context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
+    let row = context.ui.pick::<fn(&ServiceSummary) -> Value>(rows::service, service_for_people);
+    context.ui.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
     if services.iter().any(|summary| summary.running < summary.desired) {
         context.warn_of_standby();
     }
@@ -109,14 +109,15 @@ pub fn tasks_except(
         *node = resolve_self(context, node)?;
     }
     let format = args.format.get(args.quiet);
-    let json = context.out.json;
     let now_ms = wall_ms();
+    let is_brief = context.ui.is_brief(args.quiet);
+    let for_people = |summary: &TaskSummary| task_for_people(summary, args.no_trunc, now_ms);
+    let row_of = context.ui.pick::<&dyn Fn(&TaskSummary) -> Value>(&rows::task, &for_people);
     let keep = |summary: TaskSummary| {
         let row = match format {
             Some(_) => format::rows::task(&summary, args.no_trunc, now_ms),
-            None if json => rows::task(&summary),
-            None if args.quiet => Value::Null,
-            None => task_for_people(&summary, args.no_trunc, now_ms),
+            None if is_brief => Value::Null,
+            None => row_of(&summary),
         };
         (task_order(&summary), ListedTask { id: summary.task.id, live: LiveTask::of(&summary.task), row })
     };
@@ -126,18 +127,18 @@ pub fn tasks_except(
     listed.order_by(|(one, _), (other, _)| one.cmp(other));
     let mut tasks: Vec<ListedTask> = listed.into_iter().map(|(_, task)| task).collect();
 
-    if args.quiet && !json && format.is_none() {
+    if is_brief && format.is_none() {
         ids(context, tasks.iter().map(|task| task.id))?;
-        return context.out.flush().map(drop);
+        return Ok(());
     }
     mark_unconfirmed_tasks(context, &mut tasks)?;
     let rows = tasks.into_iter().map(|task| task.row);
     if let Some(format) = format {
-        format.print(&mut context.out, &format::rows::TASK, format::rows::tasks(format, rows))?;
+        format.print(&context.ui, &format::rows::TASK, format::rows::tasks(format, rows))?;
     } else {
-        context.out.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?;
+        context.ui.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?;
     }
-    context.out.flush().map(drop)
+    Ok(())
 }
 
 /// What a list keeps of a task. It does not keep the whole task, because there may be very many.
@@ -179,9 +180,9 @@ fn mark_unconfirmed_tasks(context: &mut CommandContext, tasks: &mut [ListedTask]
         if let Some(node) = nodes.get(&live.node)
             && let Some(doubt) = doubt(node, &live.executor, live.state)
         {
-            mark_unconfirmed(&mut task.row, doubt, context.out.json);
+            mark_unconfirmed(&mut task.row, doubt, &context.ui);
         } else if lone_manager.is_some_and(|manager| manager != live.node) {
-            mark_unconfirmed(&mut task.row, "this manager has no leader", context.out.json);
+            mark_unconfirmed(&mut task.row, "this manager has no leader", &context.ui);
         }
     }
     Ok(())
@@ -247,15 +248,22 @@ fn doubt(node: &Node, executor: &str, state: TaskState) -> Option<&'static str> 
 }
 
 /// Marks the row of a task as unconfirmed. Only the rows of `--format` have the field `CurrentState`.
-fn mark_unconfirmed(row: &mut Value, doubt: &str, json: bool) {
+fn mark_unconfirmed(row: &mut Value, doubt: &str, ui: &Ui) {
     if let Some(state) = row.get_mut("CurrentState") {
         *state = format!("{} (unconfirmed)", word(state)).into();
-    } else if json {
-        row["confirmed"] = false.into();
     } else {
-        row["state"] = format!("{}?", word(&row["state"])).into();
-        row["error"] = format!("{doubt}; this is the last known state").into();
+        let mark = ui.pick::<fn(&mut Value, &str)>(mark_document, mark_cells);
+        mark(row, doubt);
     }
+}
+
+fn mark_document(row: &mut Value, _doubt: &str) {
+    row["confirmed"] = false.into();
+}
+
+fn mark_cells(row: &mut Value, doubt: &str) {
+    row["state"] = format!("{}?", word(&row["state"])).into();
+    row["error"] = format!("{doubt}; this is the last known state").into();
 }
 
 /// Returns the row of a task in the table. The id and the error are shortened unless `is_whole`.
@@ -288,11 +296,9 @@ pub fn service_document(context: &mut CommandContext, service: &str) -> Result<V
     if !routes.is_empty() {
         document["urls"] = routes.iter().map(HttpRoute::url).collect();
     }
-    if !context.out.json
-        && let Some(fields) = document.as_object_mut()
-    {
-        // People do not get the previous spec, because it would double the length of the page.
-        fields.remove("previous_spec");
+    // People do not get the previous spec, because it would double the length of the page. A tree leaves out null.
+    if let Some(previous_spec) = document.get_mut("previous_spec") {
+        *previous_spec = context.ui.pick(previous_spec.take(), Value::Null);
     }
     Ok(document)
 }

@@ -1,7 +1,7 @@
 //! `skep service restart`: a forced update, which also starts a stopped service.
 
 use super::args::ChangeArgs;
-use super::change::{show, target};
+use super::change::{show_as, target};
 use skep_base::sys::time::monotonic;
 use skep_base::types::Code;
 use skep_base::types::labels::{SCHEDULE, STOPPED};
@@ -12,6 +12,7 @@ use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, cannot};
 use skep_deploy::command::exit::Failure;
+use skep_deploy::command::ui::Text;
 use skep_deploy::wait::{Goal, Waiter};
 use skep_transport::client::Written;
 
@@ -67,13 +68,7 @@ fn show_restarted(
     done: &[Written],
     is_list: bool,
 ) -> Result<(), Failure> {
-    if context.out.json {
-        return show(context, done, is_list);
-    }
-    for name in &names[..done.len()] {
-        context.out.line(name)?;
-    }
-    context.out.flush().map(drop)
+    show_as(&context.ui, done, is_list, Text::of(&names[..done.len()]))
 }
 
 /// Writes the restart of one service. If somebody else writes the service meanwhile, this reads it again and retries,

@@ -11,15 +11,12 @@ use skep_base::types::api::Filter;
 use skep_base::types::workload::https::status::{Cause, Problem, RouteStatus, Scope, Severity, state};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, ServiceFailure};
-use skep_deploy::command::escape::clean;
-use skep_deploy::command::heartbeat;
-use skep_deploy::command::output::{tell, tell_json, warn};
+use skep_deploy::command::ui::Ui;
 
 /// Prints the routes of the services that `filter` selects, and returns them. If the command `has_waited` for the
 /// tasks, this also waits a little for the certificates.
 pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool, is_quiet: bool) -> Vec<RouteStatus> {
-    heartbeat::set_activity("waiting for the entry nodes and for certificates");
-    let is_json = context.out.json;
+    context.ui.set_activity("waiting for the entry nodes and for certificates");
     let began = monotonic();
     let mut routes = loop {
         let Ok(routes) = context.client.http_routes(filter, false, READ_TIMEOUT) else { return Vec::new() };
@@ -38,11 +35,11 @@ pub fn announce(context: &mut CommandContext, filter: &Filter, has_waited: bool,
     let mut told = BTreeSet::new();
     for problem in routes.iter().flat_map(|route| &route.problems) {
         if problem.severity != Severity::Pending && told.insert(&problem.text) {
-            warn(is_json, &problem.sentence());
+            context.ui.warn(&problem.sentence());
         }
     }
     if !is_quiet {
-        list(&routes, is_json);
+        list(&routes, &context.ui);
     }
     routes
 }
@@ -101,7 +98,7 @@ fn time_to_wait(routes: &[RouteStatus], has_waited: bool, timeout: Duration) -> 
 
 /// Prints a line for each route. The routes that are not served, or whose login has a fault, come last, so that the
 /// last line of a deploy never hides one.
-fn list(routes: &[RouteStatus], is_json: bool) {
+fn list(routes: &[RouteStatus], ui: &Ui) {
     let is_harmless = |problem: &Problem| {
         problem.severity == Severity::Warning && !matches!(problem.cause, Cause::LoginAdmitsAll | Cause::LoginDown)
     };
@@ -111,15 +108,12 @@ fn list(routes: &[RouteStatus], is_json: bool) {
         if let Some(certificate) = route.certificate.as_ref().filter(|certificate| certificate.is_untrusted) {
             let what = format!("{} gets your certificate {}", route.address, certificate.name);
             let advice = "if it is a CDN's origin certificate, repeat `skep cert add` with --front";
-            warn(is_json, &format!("{what}, which clients without its root refuse; {advice}"));
+            ui.warn(&format!("{what}, which clients without its root refuse; {advice}"));
         }
     }
     for route in served.into_iter().chain(others) {
-        if is_json {
-            tell_json(&json!({ "url": route.url, "service": route.service, "state": state(&route.problems) }));
-        } else {
-            tell(&clean(&format!("{}: {} {}", route.service, route.url, outlook(route))));
-        }
+        let document = json!({ "url": route.url, "service": route.service, "state": state(&route.problems) });
+        ui.notify(&document, format!("{}: {} {}", route.service, route.url, outlook(route)));
     }
 }
 

@@ -17,9 +17,9 @@ use skep_base::types::object::TaskState;
 use skep_base::types::workload::{Explanation, TaskFilter, TaskSummary};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::tasks::{describe_reason, last_lines};
+use skep_deploy::command::ui::Text;
 use skep_manager::notify::judgement;
 
 /// The last lines that one task has printed.
@@ -110,42 +110,37 @@ fn show(
     outputs: Vec<LastOutput>,
     last: Option<&[Event]>,
 ) -> Result<(), Failure> {
-    if context.out.json {
-        let mut document = json!(explanation);
-        document["output"] = json!(outputs);
-        if let Some(last) = last {
-            document["findings"] = json!(findings);
-            document["events"] = last.iter().map(events::document).collect();
-        }
-        context.out.document(&document)?;
-        return context.out.flush().map(drop);
+    let mut document = json!(explanation);
+    document["output"] = json!(outputs);
+    if let Some(last) = last {
+        document["findings"] = json!(findings);
+        document["events"] = last.iter().map(events::document).collect();
     }
-    context.out.line(&clean(&explanation.summary))?;
+
+    let mut text = Text::from(&explanation.summary);
     for reason in &explanation.reasons {
-        context.out.line(&clean(&format!("  {}", describe_reason(reason))))?;
+        text.line(format!("  {}", describe_reason(reason)));
     }
     for finding in findings {
-        context.out.line(&clean(&format!("{}: {}", finding.impact.name(), finding.summary)))?;
+        text.line(format!("{}: {}", finding.impact.name(), finding.summary));
         // The hint of a finding about the service itself is left out, because it only names this command.
         if finding.subject.service.is_none() {
-            context.out.line(&clean(&format!("  hint: {}", finding.hint)))?;
+            text.line(format!("  hint: {}", finding.hint));
         }
     }
     for LastOutput { task, name, log } in outputs {
-        context.out.line(&clean(&format!("last output of {name} (task {task}):")))?;
-        for line in log {
-            context.out.line(&format!("  | {line}"))?;
-        }
+        text.line(format!("last output of {name} (task {task}):"));
+        text.quote(log);
     }
     if let Some(last) = last
         && !last.is_empty()
     {
-        context.out.line("last events:")?;
+        text.line("last events:");
         for event in last {
-            context.out.line(&format!("  {}", events::line(event)))?;
+            text.line(format!("  {}", events::line(event)));
         }
     }
-    context.out.flush().map(drop)
+    context.ui.report(&document, text)
 }
 
 /// The most slots whose tasks are searched for output.

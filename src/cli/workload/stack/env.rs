@@ -3,7 +3,7 @@
 //! Only `ls --values` prints a value. No error quotes an argument that may be one.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal as _, stderr, stdin, stdout};
+use std::io::{IsTerminal as _, stdout};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -17,13 +17,11 @@ use skep_base::types::workload::variables::{check, configures_client};
 use skep_deploy::command::args::Common;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{Output, progress, warn};
 use skep_deploy::command::protections::is_protected;
-use skep_deploy::command::question::ask;
 use skep_deploy::command::text::TextFile;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::observer::with_warnings;
 use skep_deploy::preview_variables::read_with_inherited;
 use skep_deploy::project::files::process_environment;
@@ -77,13 +75,13 @@ pub enum EnvCommand {
 }
 
 /// Runs a subcommand of `skep env`.
-pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
+pub fn env(common: &Common, command: &EnvCommand, ui: &Ui) -> Ended {
     let (project, edit) = match command {
         EnvCommand::Ls { values, format, project } => {
-            let (context, stack) = &mut open_stack(common, out, project, Intent::Read)?;
+            let (context, stack) = &mut open_stack(common, ui, project, Intent::Read)?;
             return list(context, stack, *values, format);
         }
-        EnvCommand::Import { file, overwrite, project } => return import(common, out, project, file, *overwrite),
+        EnvCommand::Import { file, overwrite, project } => return import(common, ui, project, file, *overwrite),
         EnvCommand::Set { variables, generate: true, project } => {
             (project, Edit::Set(generated(variables)?, OnConflict::Keep))
         }
@@ -92,7 +90,7 @@ pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
         }
         EnvCommand::Rm { names, project } => (project, Edit::Remove(names.clone())),
     };
-    let (context, stack) = &mut open_stack(common, out, project, Intent::Change)?;
+    let (context, stack) = &mut open_stack(common, ui, project, Intent::Change)?;
     if let EnvCommand::Set { variables, generate: true, .. } = command {
         refuse_deployed(context, stack, variables)?;
     }
@@ -100,15 +98,15 @@ pub fn env(common: &Common, command: &EnvCommand, out: Output) -> Ended {
 }
 
 /// Runs `skep env import`.
-fn import(common: &Common, out: Output, project: &ProjectArgs, path: &Path, overwrites: bool) -> Ended {
+fn import(common: &Common, ui: &Ui, project: &ProjectArgs, path: &Path, overwrites: bool) -> Ended {
     let file = TextFile::read_with_hint(path, MAX_FILE_BYTES, "keep large data in a secret")?;
     let source = Source { name: file.name().to_owned(), text: file.text() };
     let project = &project_of_import(project, path, &source);
-    let (context, stack) = &mut open_stack(common, out, project, Intent::Change)?;
+    let (context, stack) = &mut open_stack(common, ui, project, Intent::Change)?;
 
     let mut fallback = process_environment();
     fallback.extend(variables::values_of(read_with_inherited(context, stack)?)?);
-    let values = with_warnings(context.out.json, |warnings| imported(&source, fallback, warnings))?;
+    let values = with_warnings(&context.ui, |warnings| imported(&source, fallback, warnings))?;
     let on_conflict = if overwrites { OnConflict::Replace } else { OnConflict::Refuse };
     change(context, stack, project, &Edit::Set(values, on_conflict))
 }
@@ -134,20 +132,21 @@ fn project_of_import(given: &ProjectArgs, path: &Path, source: &Source) -> Proje
 
 /// Stores the edit, and prints what has happened to each variable.
 fn change(context: &mut CommandContext, stack: &str, project: &ProjectArgs, edit: &Edit) -> Ended {
-    let is_person = !context.out.json && stdin().is_terminal() && stderr().is_terminal();
+    let is_person = context.ui.has_person();
     let asks = is_person && is_protected(context, stack)?;
     // A preview may already run with the value of its pattern, which only an explicit change may override.
     let inherited = match edit {
         Edit::Set(_, OnConflict::Keep | OnConflict::Refuse) => read_with_inherited(context, stack)?.values,
         Edit::Set(_, OnConflict::Replace) | Edit::Remove(_) => Values::new(),
     };
+    let ui = context.ui.clone();
     let changed = variables::change(context, stack, |stored| {
         let actions = edit.apply(stored, &inherited)?;
         let is_lost = |(_, action): &(&String, &Action)| matches!(action, Action::Update | Action::Remove);
         let lost = name_list(actions.iter().filter(is_lost).map(|(name, _)| name));
         if asks && !lost.is_empty() {
             let question = format!("The stack {stack} is protected, and loses its value of {lost} for good. Go on?");
-            ask(&clean(&question), false, false, stdin().lock())?;
+            ui.confirm(&question, false)?;
         }
         Ok(actions)
     });
@@ -314,28 +313,18 @@ fn imported(source: &Source, fallback: Values, warnings: &mut Warnings) -> Resul
 
 /// Prints what has happened to each variable.
 fn report(context: &mut CommandContext, stack: &str, actions: &Actions, unused: &[&String]) -> Ended {
-    let out = &mut context.out;
-    if out.json {
-        let rows =
-            actions.iter().map(|(name, action)| json!({ "action": action.name(), "name": name, "stack": stack }));
-        out.document(&rows.collect())?;
-    } else {
-        for (name, action) in actions {
-            out.line(&clean(&format!("{:6} variable {name}", action.name())))?;
-        }
-    }
-    out.flush()?;
+    let ui = &context.ui;
+    let rows = actions.iter().map(|(name, action)| json!({ "action": action.name(), "name": name, "stack": stack }));
+    let lines = actions.iter().map(|(name, action)| format!("{:6} variable {name}", action.name()));
+    ui.report(&rows.collect(), Text::of(lines))?;
     if !unused.is_empty() {
         let names = name_list(unused);
-        warn(
-            out.json,
-            &clean(&format!(
-                "the Compose files do not use {names}; a service gets only what it names under `environment`"
-            )),
-        );
+        ui.warn(&format!(
+            "the Compose files do not use {names}; a service gets only what it names under `environment`"
+        ));
     }
     if actions.values().filter(|action| **action != Action::Keep).count() > unused.len() {
-        progress(out.json, &format!("the next deploy of {stack} applies this"));
+        ui.note(format!("the next deploy of {stack} applies this"));
     }
     DONE
 }
@@ -346,7 +335,7 @@ fn list(context: &mut CommandContext, stack: &str, shows_values: bool, format: &
     if stored.values.is_empty() && !context.stale {
         // This fails for the deployer of another stack, who must not take the empty list for the truth.
         is_preview(context, stack)?;
-        progress(context.out.json, &clean(&format!("the stack {stack} has no variables")));
+        context.ui.note(format!("the stack {stack} has no variables"));
     }
     let values = if shows_values { variables::values_of(stored)? } else { stored.values };
 
@@ -361,19 +350,15 @@ fn list(context: &mut CommandContext, stack: &str, shows_values: bool, format: &
             lines.push(name);
         }
     }
-    let out = &mut context.out;
+    let ui = &context.ui;
     if let Some(format) = format.unless_plain_table() {
-        format.print_documents(out, &rows)?;
-    } else if out.json {
-        out.document(&json!(rows))?;
+        format.print_documents(ui, &rows)?;
     } else {
         // A file must get the exact values, so that an import gives them back.
         let is_exact = shows_values && !stdout().is_terminal();
-        for line in lines {
-            out.line(&if is_exact { line } else { clean(&line).to_string() })?;
-        }
+        let text = if is_exact { Text::block(&lines.join("\n")) } else { Text::of(lines) };
+        ui.report(&rows.into(), text)?;
     }
-    out.flush()?;
     DONE
 }
 

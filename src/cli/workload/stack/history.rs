@@ -12,6 +12,7 @@ use skep_base::types::workload::revision::{
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::format::FormatArg;
+use skep_deploy::command::ui::Text;
 use skep_deploy::queries::no_history;
 
 /// Prints the revisions of a stack, oldest first. A deploy or rollback that is still running comes last.
@@ -22,21 +23,19 @@ pub fn list(context: &mut CommandContext, stack: &str, format: &FormatArg) -> Re
     let lease = client.record::<StackLease>(stack, stale, timeout)?.map(|stored| stored.value);
     let history = client.record::<StackHistory>(stack, stale, timeout)?.map(|stored| stored.value).unwrap_or_default();
     let format = format.unless_plain_table();
-    let json = context.out.json || format.is_some();
-    let mut rows = Vec::new();
-    for revision in &history.revisions {
-        rows.push(if json { document(&history, revision) } else { row(&history, revision) });
-    }
+    let mut documents: Vec<_> = history.revisions.iter().map(|revision| document(&history, revision)).collect();
+    let mut rows: Vec<_> = history.revisions.iter().map(|revision| row(&history, revision)).collect();
     if let Some(lease) = lease
         && matches!(lease.purpose, Purpose::Deploy | Purpose::Rollback(_))
     {
-        rows.push(if json { running_document(&lease) } else { running_row(&lease) });
+        documents.push(running_document(&lease));
+        rows.push(running_row(&lease));
     }
     if rows.is_empty() {
         return Err(no_history(stack));
     }
     if let Some(format) = format {
-        return format.print_documents(&mut context.out, &rows).map(drop);
+        return format.print_documents(&context.ui, &documents).map(drop);
     }
     let mut columns = vec![
         ("REVISION", "revision"),
@@ -49,8 +48,7 @@ pub fn list(context: &mut CommandContext, stack: &str, format: &FormatArg) -> Re
     if !history.backups.is_empty() {
         columns.insert(columns.len() - 1, ("DATA SAVED", "saved"));
     }
-    context.out.rows(&columns, &rows)?;
-    context.out.flush().map(drop)
+    context.ui.report(&documents.into(), Text::table(&columns, &rows))
 }
 
 /// Returns the JSON object for a deploy or rollback that is still running. It has the same fields as the object for a

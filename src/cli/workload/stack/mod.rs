@@ -27,9 +27,8 @@ use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, cannot};
 use skep_deploy::command::exit::{Exit, Failure};
 use skep_deploy::command::format::{FormatArg, rows};
-use skep_deploy::command::heartbeat::Heartbeat;
-use skep_deploy::command::output::Output;
 use skep_deploy::command::parse::FilterTerm;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::command::{protections, remote};
 use skep_deploy::observer::with_warnings;
 use skep_deploy::project::files::{self, FileOptions};
@@ -45,20 +44,20 @@ pub use project::{ProjectCommand, project};
 pub use up::{UpArgs, up};
 
 /// Runs a subcommand of `skep stack`.
-pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
+pub fn stack(common: &Common, command: &StackCommand, ui: &Ui) -> Result<Exit, CommandError> {
     match command {
-        StackCommand::Deploy(args) => deploy(common, out, args)?,
-        StackCommand::Config { files, stack, quiet } => config(common, &mut out, files, stack.as_deref(), *quiet)?,
-        StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
+        StackCommand::Deploy(args) => deploy(common, ui, args)?,
+        StackCommand::Config { files, stack, quiet } => config(common, ui, files, stack.as_deref(), *quiet)?,
+        StackCommand::Ls(format) => list(&mut CommandContext::open(common, ui)?, format)?,
         StackCommand::Services { stack, list } => {
-            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
+            let (context, stack) = &mut open(common, ui, stack, Intent::Read)?;
             require(context, stack)?;
             let mut list = list.clone();
             list.filter.push(FilterTerm::Label(NAMESPACE_LABEL.to_owned(), Some(stack.clone())));
             read::services(context, &list)?;
         }
         StackCommand::Ps { stack, list } => {
-            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
+            let (context, stack) = &mut open(common, ui, stack, Intent::Read)?;
             // A stack that was just removed may still have tasks, and they are listed. An unknown stack is therefore an
             // error only if it has no tasks.
             let tasks = context.client.tasks_as(&tasks_of(stack), context.stale, context.timeout, drop);
@@ -68,32 +67,32 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             read::tasks(context, tasks_of(stack), list)?;
         }
         StackCommand::Logs { stack, options } => {
-            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
+            let (context, stack) = &mut open(common, ui, stack, Intent::Read)?;
             require(context, stack)?;
             logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
         }
         StackCommand::History { stack, format } => {
-            let (context, stack) = &mut open(common, out, stack, Intent::Read)?;
+            let (context, stack) = &mut open(common, ui, stack, Intent::Read)?;
             history::list(context, stack, format)?;
         }
         StackCommand::Rollback(args) => {
-            let (context, stack) = &mut open(common, out, &args.name, Intent::Change)?;
+            let (context, stack) = &mut open(common, ui, &args.name, Intent::Change)?;
             roll_back(context, stack, args)?;
         }
         StackCommand::Protect { stack, off } => {
-            let (context, stack) = &mut open(common, out, stack, Intent::Change)?;
+            let (context, stack) = &mut open(common, ui, stack, Intent::Change)?;
             protect::set(context, stack, !off).map_err(cannot("change the protection of stack", stack))?;
         }
         StackCommand::Stop { args, yes } => {
-            let (mut context, stack) = open(common, out, &args.name, Intent::Change)?;
+            let (mut context, stack) = open(common, ui, &args.name, Intent::Change)?;
             protect::confirm(&mut context, "stop", &stack, *yes)?;
             switch((context, stack), Switch::Stop, args)?;
         }
-        StackCommand::Start(args) => switch(open(common, out, &args.name, Intent::Change)?, Switch::Start, args)?,
-        StackCommand::Restart(args) => switch(open(common, out, &args.name, Intent::Change)?, Switch::Restart, args)?,
-        StackCommand::Rm { stacks, volumes: true, yes, .. } => remove_with_volumes(common, out, stacks, *yes)?,
+        StackCommand::Start(args) => switch(open(common, ui, &args.name, Intent::Change)?, Switch::Start, args)?,
+        StackCommand::Restart(args) => switch(open(common, ui, &args.name, Intent::Change)?, Switch::Restart, args)?,
+        StackCommand::Rm { stacks, volumes: true, yes, .. } => remove_with_volumes(common, ui, stacks, *yes)?,
         StackCommand::Rm { stacks, detach, yes, .. } => {
-            let context = &mut open_named(common, out, stacks)?;
+            let context = &mut open_named(common, ui, stacks)?;
             for stack in stacks {
                 protect::confirm(context, "remove", stack, *yes)?;
             }
@@ -105,37 +104,36 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
 }
 
 /// Runs `skep stack rm --volumes`.
-fn remove_with_volumes(common: &Common, out: Output, stacks: &[String], is_confirmed: bool) -> Result<(), Failure> {
+fn remove_with_volumes(common: &Common, ui: &Ui, stacks: &[String], is_confirmed: bool) -> Result<(), Failure> {
     let [stack] = stacks else {
         return Err(Failure::usage("--volumes takes one stack").with_hint("run the command for each"));
     };
-    let context = &mut open_named(common, out, stacks)?;
+    let context = &mut open_named(common, ui, stacks)?;
     let target = down::Target { stack, external: BTreeSet::new(), is_confirmed, is_quiet: false };
     down::run(context, &target).map_err(cannot("remove stack", stack))
 }
 
 /// Runs `skep stack deploy`.
-fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), CommandError> {
-    let json = out.json;
+fn deploy(common: &Common, ui: &Ui, args: &args::DeployArgs) -> Result<(), CommandError> {
     let options = args.options();
     let located = LocatedProject::new(args.files.options(), args.stack.as_deref())?;
     args.wait.check(args.detach)?;
 
-    let _heartbeat = Heartbeat::start(args.wait.quiet || json, "connecting to the swarm");
-    let context = &mut located.connect(common, out)?;
+    let _heartbeat = ui.heartbeat(args.wait.quiet, "connecting to the swarm");
+    let context = &mut located.connect(common, ui)?;
     queries::ask_for_checks(context, &located.name);
     if !options.is_dry_run {
         queries::check_level(context).map_err(cannot("deploy stack", &located.name))?;
     }
     checks::directory(context, &located, None).map_err(cannot("deploy stack", &located.name))?;
-    let (loaded, mut stack) = with_warnings(json, |warnings| {
+    let (loaded, mut stack) = with_warnings(ui, |warnings| {
         let loaded = located.load(context, warnings)?;
         rollout::read(&options, &loaded, warnings).map(|stack| (loaded, stack))
     })?;
     checks::override_file(context, &loaded).map_err(cannot("deploy stack", &stack.name))?;
     checks::values(context, &mut stack).map_err(cannot("deploy stack", &stack.name))?;
     loaded.mark(&mut stack, context)?;
-    let commit = git::commit_of(&loaded.project.directory);
+    let commit = git::commit_of(ui, &loaded.project.directory);
     let mut report = StepReport::new(args.dry_run);
     rollout::deploy(context, &mut stack, &options, commit, &mut report)?;
 
@@ -152,8 +150,8 @@ fn deploy(common: &Common, out: Output, args: &args::DeployArgs) -> Result<(), C
 }
 
 /// Runs `skep rollback`, which finds its stack and its swarm as `skep up` does.
-pub fn roll_back_project(common: &Common, args: &RollbackArgs, out: Output) -> Result<Exit, CommandError> {
-    let (context, stack) = &mut project::open_stack(common, out, &args.name.as_flags(), Intent::Change)?;
+pub fn roll_back_project(common: &Common, args: &RollbackArgs, ui: &Ui) -> Result<Exit, CommandError> {
+    let (context, stack) = &mut project::open_stack(common, ui, &args.name.as_flags(), Intent::Change)?;
     roll_back(context, stack, args)?;
     Ok(Exit::Done)
 }
@@ -161,7 +159,7 @@ pub fn roll_back_project(common: &Common, args: &RollbackArgs, out: Output) -> R
 /// Runs `skep stack rollback`, and then prints the URLs of the stack's sites.
 fn roll_back(context: &mut CommandContext, stack: &str, args: &RollbackArgs) -> Result<(), CommandError> {
     let options = args.options();
-    let _heartbeat = Heartbeat::start(args.quiet || context.out.json, &format!("rolling back {stack}"));
+    let _heartbeat = context.ui.heartbeat(args.quiet, &format!("rolling back {stack}"));
     let report = &mut StepReport::new(options.is_dry_run);
     if args.with_data {
         data_rollback::run(context, stack, &options, &mut StackRestore::new(options.is_quiet), report)?;
@@ -185,23 +183,18 @@ fn switch(mut opened: (CommandContext, String), switch: Switch, args: &args::Swi
 
 /// Connects to the swarm of a stack, and returns the connection and the stack's name. If `arg` gives no name, the name
 /// comes from the Compose project in the working directory.
-fn open(
-    common: &Common,
-    out: Output,
-    arg: &args::NameArg,
-    intent: Intent,
-) -> Result<(CommandContext, String), Failure> {
+fn open(common: &Common, ui: &Ui, arg: &args::NameArg, intent: Intent) -> Result<(CommandContext, String), Failure> {
     if arg.project.is_given() {
-        return project::open_stack(common, out, &arg.as_flags(), intent);
+        return project::open_stack(common, ui, &arg.as_flags(), intent);
     }
     if let Some(name) = &arg.stack {
-        return Ok((open_named(common, out, std::slice::from_ref(name))?, name.clone()));
+        return Ok((open_named(common, ui, std::slice::from_ref(name))?, name.clone()));
     }
     let located = LocatedProject::new(FileOptions::of_directory(), None).map_err(|failure| {
         Failure::usage(format!("the command names no stack: {}", failure.message))
             .with_hint("give the stack's name; `skep stack ls` lists the stacks")
     })?;
-    let mut context = intent.connect(common, out, &located)?;
+    let mut context = intent.connect(common, ui, &located)?;
     let names = located.deployed_names(&mut context, &mut Warnings::default())?;
     intent.finish_lookup(&mut context);
     Ok((context, names.stack))
@@ -211,28 +204,22 @@ fn open(
 ///
 /// If the Compose project in the working directory is one of these stacks, its files choose the swarm. Otherwise a
 /// command copied from a hint, which always names the stack, could reach production's `shop` instead of staging's.
-fn open_named(common: &Common, out: Output, stacks: &[String]) -> Result<CommandContext, Failure> {
+fn open_named(common: &Common, ui: &Ui, stacks: &[String]) -> Result<CommandContext, Failure> {
     if remote::is_undecided(common)
         && let Ok(located) = LocatedProject::new(FileOptions::of_directory(), None)
         && stacks.contains(&located.name)
     {
-        return located.connect(common, out);
+        return located.connect(common, ui);
     }
-    CommandContext::open(common, out)
+    CommandContext::open(common, ui)
 }
 
 /// Runs `skep stack config`. It asks a swarm only for the variables of `stack`.
-fn config(
-    common: &Common,
-    out: &mut Output,
-    args: &args::FileArgs,
-    stack: Option<&str>,
-    quiet: bool,
-) -> Result<(), Failure> {
-    let project = with_warnings(out.json, |warnings| {
+fn config(common: &Common, ui: &Ui, args: &args::FileArgs, stack: Option<&str>, quiet: bool) -> Result<(), Failure> {
+    let project = with_warnings(ui, |warnings| {
         let project = if stack.is_some() {
             let located = LocatedProject::new(args.options(), stack)?;
-            let context = &mut located.connect(common, Output::new(Box::new(std::io::sink()), common.json))?;
+            let context = &mut located.connect(common, ui)?;
             located.load(context, warnings)?.project
         } else {
             files::load(args.options(), None, warnings)?
@@ -245,12 +232,7 @@ fn config(
     if quiet {
         return Ok(());
     }
-    if out.json {
-        out.document(&project.to_json())?;
-    } else {
-        out.text(&project.to_yaml())?;
-    }
-    out.flush().map(drop)
+    ui.report(&project.to_json(), Text::block(&project.to_yaml()))
 }
 
 /// Runs `skep stack ls`.
@@ -264,7 +246,7 @@ fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure>
     }
     if let Some(template) = format.get(false) {
         let stack_rows = stacks.iter().map(|(name, services)| rows::stack(name, services.len()));
-        return template.print(&mut context.out, &rows::STACK, stack_rows).map(drop);
+        return template.print(&context.ui, &rows::STACK, stack_rows).map(drop);
     }
     let protected = protections::protected_stacks(context)?;
     let mut table = Vec::new();
@@ -284,6 +266,5 @@ fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure>
     if !protected.is_empty() {
         columns.push(("PROTECTED", "protected"));
     }
-    context.out.rows(&columns, &table)?;
-    context.out.flush().map(drop)
+    context.ui.rows(&columns, &table)
 }

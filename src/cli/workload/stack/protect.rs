@@ -6,11 +6,8 @@ use skep_base::types::Code;
 use skep_base::types::workload::protected::ProtectedStack;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{cannot, repeatable};
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::protections::is_protected;
-use skep_deploy::command::question::ask;
 use skep_deploy::queries::{read_history, require};
 
 /// Turns the protection of a stack on or off. Doing that twice is no error.
@@ -22,12 +19,10 @@ pub fn set(context: &mut CommandContext, stack: &str, protects: bool) -> Result<
     } else {
         require(context, stack)?;
     }
-    if context.out.json {
-        context.out.document(&json!({ "stack": stack, "protected": protects }))?;
-    } else {
-        context.out.line(&clean(&format!("{stack} is {}", if protects { "protected" } else { "not protected" })))?;
-    }
-    context.out.flush().map(drop)
+    context.ui.report(
+        &json!({ "stack": stack, "protected": protects }),
+        format!("{stack} is {}", if protects { "protected" } else { "not protected" }),
+    )
 }
 
 fn turn_on(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
@@ -38,7 +33,7 @@ fn turn_on(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
     let has_inputs = read_history(context, stack)?.revisions.last().is_some_and(|newest| newest.inputs.is_some());
     if !has_inputs && services.iter().any(|summary| summary.service.spec.is_of_compose()) {
         let why = "the last deploy has not recorded its files and variables";
-        warn(context.out.json, &format!("{why}; deploy once, so that later deploys can be compared with it"));
+        context.ui.warn(&format!("{why}; deploy once, so that later deploys can be compared with it"));
     }
     Ok(())
 }
@@ -50,7 +45,7 @@ pub fn confirm(context: &mut CommandContext, verb: &str, stack: &str, assumes_ye
         return Ok(());
     }
     let question = format!("The stack {stack} is protected. Do you want to {verb} it?");
-    ask(&question, false, context.out.json, std::io::stdin().lock()).map_err(|_| {
+    context.ui.confirm(&question, false).map_err(|_| {
         let refusal = Failure::refused(Code::FailedPrecondition, "it is protected, and this was not confirmed");
         cannot(&action, stack)(refusal.with_hint("if you mean this stack, add --yes"))
     })

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use skep_base::types::{Kind, ObjectId};
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::mounts;
 use skep_deploy::observer::Observer;
@@ -39,25 +38,23 @@ impl Observer for StepReport {
         if step.writes_service() {
             self.written_services.push(name.clone());
         }
-        if context.out.json {
-            let mut row = json!({
-                "action": action,
-                "kind": kind.name(),
-                "name": name,
-                "id": id,
-                "changes": changes,
-                "replaces_tasks": replaces_tasks,
-            });
-            let mounts: Vec<_> = self.mounts.iter().filter(|mount| mount.service == *name).collect();
-            if *kind == Kind::Service && !mounts.is_empty() {
-                row["mounts"] = json!(mounts);
-            }
-            if let Some(job) = &step.job {
-                row["job"] = json!(job);
-            }
-            self.rows.push(row);
-            return Ok(());
+        let mut row = json!({
+            "action": action,
+            "kind": kind.name(),
+            "name": name,
+            "id": id,
+            "changes": changes,
+            "replaces_tasks": replaces_tasks,
+        });
+        let mounts: Vec<_> = self.mounts.iter().filter(|mount| mount.service == *name).collect();
+        if *kind == Kind::Service && !mounts.is_empty() {
+            row["mounts"] = json!(mounts);
         }
+        if let Some(job) = &step.job {
+            row["job"] = json!(job);
+        }
+        self.rows.push(row);
+
         let mut line = format!("{action:6} {:7} {name}", kind.name());
         if !changes.is_empty() {
             // Scripts parse this line, in which a change of the replicas has always been `mode`.
@@ -74,8 +71,7 @@ impl Observer for StepReport {
         } else if *replaces_tasks && !changes.is_empty() {
             line += " (replaces tasks)";
         }
-        context.out.line(&clean(&line))?;
-        context.out.flush().map(drop)
+        context.ui.print(&line)
     }
 
     fn switched(
@@ -85,20 +81,13 @@ impl Observer for StepReport {
         name: &str,
         id: ObjectId,
     ) -> Result<(), Failure> {
-        if context.out.json {
-            self.rows.push(json!({ "action": action, "kind": "service", "name": name, "id": id }));
-            return Ok(());
-        }
-        context.out.line(&clean(&format!("{action:6} service {name}")))?;
-        context.out.flush().map(drop)
+        self.rows.push(json!({ "action": action, "kind": "service", "name": name, "id": id }));
+        context.ui.print(format!("{action:6} service {name}"))
     }
 
     fn applied(&mut self, context: &mut CommandContext) -> Result<(), Failure> {
-        if context.out.json {
-            context.out.document(&Value::Array(std::mem::take(&mut self.rows)))?;
-        } else if self.is_dry_run && !self.mounts.is_empty() {
-            context.out.text(&format!("\n{}", mounts::table(&self.mounts)))?;
-        }
-        context.out.flush().map(drop)
+        context
+            .ui
+            .report(&Value::Array(std::mem::take(&mut self.rows)), mounts::after_steps(&self.mounts, self.is_dry_run))
     }
 }

@@ -9,9 +9,7 @@ use skep_base::types::workload::volumes::Claim;
 use skep_base::types::workload::volumes::paths::Absence;
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_deploy::command::context::CommandContext;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_transport::client::ClientError;
 
 /// Accepts the loss that the volume's claim records. Without one, it accepts that the volume is gone or was emptied.
@@ -44,7 +42,7 @@ pub fn run(context: &mut CommandContext, reference: &str) -> Result<(), Failure>
 
     let is_accepted = is_gone || claim.loss.is_some();
     if !is_accepted {
-        warn(context.out.json, &clean(&format!("{name} has no loss to accept")));
+        context.ui.warn(&format!("{name} has no loss to accept"));
     }
     print_result(context, &name, &json!({ "name": name, "accepted": is_accepted }))
 }
@@ -54,7 +52,7 @@ fn is_gone(context: &mut CommandContext, claim: &Claim) -> Result<bool, Failure>
     let query = Query { sources: [claim.name.clone()].into(), ..Query::default() };
     let mut answers = context.client.dialer().survey(&query, &[claim.node].into(), context.timeout);
     let Some(Ok(answer)) = answers.remove(&claim.node) else {
-        let why = format!("node {} has not said what the volume holds", clean(&claim.hostname));
+        let why = format!("node {} has not said what the volume holds", claim.hostname);
         return Err(Failure::refused(Code::FailedPrecondition, why).with_hint(
             "try again when it is up; if it is lost for good, see `skep service why` for the volume's service",
         ));

@@ -30,7 +30,7 @@ use skep_base::types::{Code, Status};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::Written;
+use skep_deploy::command::ui::Written;
 use skep_manager::volumes::tied::overlap;
 use skep_manager::volumes::{mounts, sample, slots};
 use skep_transport::client::of_manager;
@@ -227,7 +227,7 @@ fn download(
         };
         hasher.update(&data);
         bytes += data.len() as u64;
-        if let Written::Closed = session.context.out.bytes(&data)? {
+        if let Written::Closed = session.context.ui.bytes(&data)? {
             return Err(Failure::refused(Code::Aborted, "standard output was closed before the end of the archive"));
         }
         session.show(|| format!("{name}: {} from {}", amount(bytes, expected_bytes), source.hostname));

@@ -30,12 +30,10 @@ use skep_base::types::{Code, Kind, NodeId, Object};
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::FormatArg;
 use skep_deploy::command::nodes::resolve_self;
-use skep_deploy::command::output::warn;
-use skep_deploy::command::question;
+use skep_deploy::command::ui::Text;
 use skep_manager::volumes::holds::under_way;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -132,23 +130,21 @@ fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> Res
     let volumes = context.client.volumes(context.stale, context.timeout)?;
     if let Some(format) = format.unless_plain_table() {
         let sizes = measure(context, &volumes);
-        let documents: Vec<Value> = volumes.iter().map(|volume| row(volume, &sizes, true)).collect();
-        return format.print_documents(&mut context.out, &documents).map(drop);
+        let documents: Vec<Value> = volumes.iter().map(|volume| row(volume, &sizes).0).collect();
+        return format.print_documents(&context.ui, &documents).map(drop);
     }
-    if is_quiet && !context.out.json {
-        for volume in &volumes {
-            context.out.line(&volume.claim.name)?;
-        }
-        return Ok(());
+    if context.ui.is_brief(is_quiet) {
+        return context.ui.print(Text::of(volumes.iter().map(|volume| &volume.claim.name)));
     }
     let sizes = measure(context, &volumes);
-    let rows: Vec<Value> = volumes.iter().map(|volume| row(volume, &sizes, context.out.json)).collect();
+    let (documents, rows): (Vec<_>, Vec<_>) = volumes.iter().map(|volume| row(volume, &sizes)).unzip();
     let columns = [("NAME", "name"), ("NODE", "node"), ("STATE", "state"), ("SIZE", "size"), ("SERVICES", "services")];
-    context.out.rows(&columns, &rows).map(drop)
+    context.ui.report(&documents.into(), Text::table(&columns, &rows))
 }
 
 /// Returns a volume's row in `skep volume ls`. `sizes` is the result of [`measure`].
-fn row(volume: &VolumeSummary, sizes: &BTreeMap<String, Option<u64>>, is_json: bool) -> Value {
+/// Returns the volume as JSON has it, and as the table has it.
+fn row(volume: &VolumeSummary, sizes: &BTreeMap<String, Option<u64>>) -> (Value, Value) {
     let VolumeSummary { claim, services, is_node_removed } = volume;
     let answer = sizes.get(&claim.name);
     let state = match answer {
@@ -160,15 +156,13 @@ fn row(volume: &VolumeSummary, sizes: &BTreeMap<String, Option<u64>>, is_json: b
     };
     let size_bytes = answer.copied().flatten();
     let mut row = json!({ "name": claim.name, "node": claim.hostname, "state": state });
-    if is_json {
-        row["services"] = json!(services);
-        row["size_bytes"] = json!(size_bytes);
-        row["node_id"] = json!(claim.node);
-    } else {
-        row["services"] = services.join(",").into();
-        row["size"] = size_bytes.map(binary_size).into();
-    }
-    row
+    let mut document = row.clone();
+    document["services"] = json!(services);
+    document["size_bytes"] = json!(size_bytes);
+    document["node_id"] = json!(claim.node);
+    row["services"] = services.join(",").into();
+    row["size"] = size_bytes.map(binary_size).into();
+    (document, row)
 }
 
 /// Asks all nodes at once for the sizes of their volumes. Returns a map from each volume's name to its size in bytes.
@@ -199,7 +193,7 @@ pub fn measure(context: &CommandContext, volumes: &[VolumeSummary]) -> BTreeMap<
 
     let deadline = monotonic() + context.timeout;
     let mut sizes = BTreeMap::new();
-    let complain = |node: &str, why: &str| warn(context.out.json, &clean(&format!("no sizes from node {node}: {why}")));
+    let complain = |node: &str, why: &str| context.ui.warn(&format!("no sizes from node {node}: {why}"));
     while !pending.is_empty()
         && let Received::Item((node, answer)) = answers.recv_until(deadline)
     {
@@ -235,7 +229,7 @@ fn claim(context: &mut CommandContext, name: &str, node: &str, args: &WriteArgs)
     let hostname = &node.description.hostname;
     if generation.is_none() {
         let text = format!("node {hostname} has shown no volume {name}, so its tasks may get an empty one");
-        warn(context.out.json, &text);
+        context.ui.warn(&text);
     }
     print_result(context, name, &json!({ "name": name, "node": hostname }))
 }
@@ -252,12 +246,12 @@ fn release(
     if let Some(claim) = &former
         && let Some(absent) = node_if_down(context, claim.node)?
     {
-        let hostname = clean(&claim.hostname);
+        let hostname = &claim.hostname;
         let mut text = format!("Node {hostname} is down, and may still run a task that writes to {name}.");
         if absent.description.facts().boots_alone {
             text.push_str(" It has --boot-alone, so it may also resume that task after a boot.");
         }
-        question::ask_admin(context, &text, is_confirmed)?;
+        context.confirm_as_admin(&text, is_confirmed)?;
     }
     context.write_workload(args, WorkloadWrite::ReleaseVolume { name: name.to_owned(), node })?;
 
@@ -269,7 +263,7 @@ fn release(
             Some(Some(bytes)) => format!("has a volume {name} of {} already, which its tasks get", binary_size(*bytes)),
             _ => format!("has shown no volume {name}, so its tasks may get an empty one"),
         };
-        warn(context.out.json, &clean(&format!("no data was moved; node {} {outlook}", pinned.claim.hostname)));
+        context.ui.warn(&format!("no data was moved; node {} {outlook}", pinned.claim.hostname));
     }
     print_result(context, name, &json!({ "name": name }))
 }
@@ -291,12 +285,7 @@ fn node_if_down(context: &mut CommandContext, node: NodeId) -> Result<Option<Box
 
 /// Prints the result of a command: `document` with `--json`, and otherwise the volume's name.
 fn print_result(context: &mut CommandContext, name: &str, document: &Value) -> Result<(), Failure> {
-    if context.out.json {
-        context.out.document(document)?;
-    } else {
-        context.out.line(name)?;
-    }
-    Ok(())
+    context.ui.report(document, name)
 }
 
 /// Runs `skep volume rm`. Each claim is released only after its data is deleted, so a removal that fails can be
@@ -315,10 +304,10 @@ fn remove(context: &mut CommandContext, references: &[String], is_confirmed: boo
     let mut lines = Vec::new();
     for VolumeSummary { claim, .. } in &to_remove {
         if path_of(&claim.name).is_none() {
-            lines.push(format!("This DELETES the volume {} on {}.", claim.name, clean(&claim.hostname)));
+            lines.push(format!("This DELETES the volume {} on {}.", claim.name, claim.hostname));
         }
     }
-    question::ask_admin(context, &lines.join("\n"), is_confirmed || lines.is_empty())?;
+    context.confirm_as_admin(Text::of(&lines), is_confirmed || lines.is_empty())?;
     // Check the volumes again, because the user may have taken a long time to answer.
     if find_all_unused(context, &names)? != to_remove {
         return Err(Failure::refused(Code::Aborted, "the volumes have changed meanwhile; nothing was deleted"));
@@ -333,17 +322,12 @@ fn remove(context: &mut CommandContext, references: &[String], is_confirmed: boo
         context.client.write_workload(write, None, context.timeout).map_err(cannot("release volume", &claim.name))?;
         if let Some(path) = path {
             let text = format!("only the claim was freed; skep never deletes {path} on {}", claim.hostname);
-            warn(context.out.json, &clean(&text));
+            context.ui.warn(&text);
         }
-        if !context.out.json {
-            context.out.line(&claim.name)?;
-        }
+        context.ui.print(&claim.name)?;
     }
-    if context.out.json {
-        let rows = to_remove.iter().map(|volume| json!({ "name": volume.claim.name, "node": volume.claim.hostname }));
-        context.out.document(&rows.collect())?;
-    }
-    Ok(())
+    let rows = to_remove.iter().map(|volume| json!({ "name": volume.claim.name, "node": volume.claim.hostname }));
+    context.ui.print_json(&rows.collect())
 }
 
 /// Returns the pinned volumes with these names. Fails if one of them cannot be removed.

@@ -24,10 +24,7 @@ use skep_base::types::{Code, Status};
 use skep_deploy::command::backup_jobs::{self, Runner, SHARE_DIRECTORY};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
-use skep_deploy::command::question;
 use skep_transport::client::of_manager;
 use skep_transport::stream::{Stream, unexpected};
 
@@ -282,7 +279,7 @@ fn find_unsavable(context: &mut CommandContext, moved: &BTreeMap<String, bool>, 
     };
     let names = listed(parts.iter().map(|part| &part.name));
     let hostname = &target.hostname;
-    warn(context.out.json, &format!("{names} will get no backup, which is an alert, because node {hostname} {why}"));
+    context.ui.warn(&format!("{names} will get no backup, which is an alert, because node {hostname} {why}"));
     parts.into_iter().map(|part| part.part.clone()).collect()
 }
 
@@ -296,7 +293,7 @@ fn replaced_names(parts: &[MovePart]) -> Vec<String> {
 fn confirm(context: &CommandContext, parts: &[MovePart], target: &Peer, is_confirmed: bool) -> Result<(), Failure> {
     let names = replaced_names(parts).join(", ");
     let text = format!("Node {} has data in {names}. This replaces it, and keeps it as a copy.", target.hostname);
-    question::ask(&clean(&text), is_confirmed || names.is_empty(), context.out.json, std::io::stdin().lock())
+    context.ui.confirm(&text, is_confirmed || names.is_empty())
 }
 
 /// Stops the tasks, and stages all data on the target. The target must first accept the upload of each volume and path,

@@ -15,11 +15,10 @@ use skep_base::types::workload::volumes::{Claim, PLACE_PREFIX};
 use skep_base::types::{Code, Timestamp};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::format::FormatArg;
-use skep_deploy::command::output::{warn, word};
-use skep_deploy::command::question;
+use skep_deploy::command::objects::word;
+use skep_deploy::command::ui::Text;
 
 /// Asks each node with an outdated copy to set it aside. No task uses such a copy, so a failure is only a warning.
 ///
@@ -97,16 +96,12 @@ pub fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) ->
     warn_of_outdated_copies(context, &peers)?;
     let copies = copies(context, peers);
     if let Some(format) = format.unless_plain_table() {
-        let documents: Vec<Value> = copies.iter().map(|(peer, copy)| row(peer, copy, true)).collect();
-        return format.print_documents(&mut context.out, &documents).map(drop);
+        let documents: Vec<Value> = copies.iter().map(|(peer, copy)| row(peer, copy).0).collect();
+        return format.print_documents(&context.ui, &documents).map(drop);
     }
-    let is_json = context.out.json;
-    if is_quiet && !is_json {
+    if context.ui.is_brief(is_quiet) {
         let names: BTreeSet<_> = copies.iter().map(|(_, copy)| &copy.name).collect();
-        for name in names {
-            context.out.line(&clean(name))?;
-        }
-        return Ok(());
+        return context.ui.print(Text::of(names));
     }
     let columns = [
         ("NAME", "name"),
@@ -117,8 +112,8 @@ pub fn list(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) ->
         ("PATH", "path"),
         ("ID", "id"),
     ];
-    let rows: Vec<Value> = copies.iter().map(|(peer, copy)| row(peer, copy, is_json)).collect();
-    context.out.rows(&columns, &rows).map(drop)
+    let (documents, rows): (Vec<_>, Vec<_>) = copies.iter().map(|(peer, copy)| row(peer, copy)).unzip();
+    context.ui.report(&documents.into(), Text::table(&columns, &rows))
 }
 
 /// Warns of each outdated copy that a node has not set aside. `skep volume ls --replaced` does not list such a copy.
@@ -129,24 +124,23 @@ fn warn_of_outdated_copies(context: &mut CommandContext, peers: &[Peer]) -> Resu
             let text = format!(
                 "{hostname} also has an outdated copy of {name} in its place; `skep volume export --node {hostname} {name}` reads it"
             );
-            warn(context.out.json, &clean(&text));
+            context.ui.warn(&text);
         }
     }
     Ok(())
 }
 
-fn row(peer: &Peer, copy: &Replaced, is_json: bool) -> Value {
+/// Returns the copy as JSON has it, and as the table has it.
+fn row(peer: &Peer, copy: &Replaced) -> (Value, Value) {
     let state = if copy.is_unfinished { "unfinished" } else { "replaced" };
     let at = Timestamp(copy.replaced_ms);
     let mut row = json!({ "name": copy.name, "node": peer.hostname, "state": state, "since": at, "path": copy.path });
     row["id"] = copy.id().into();
-    if is_json {
-        row["size_bytes"] = json!(copy.size_bytes);
-        row["node_id"] = json!(peer.id);
-    } else {
-        row["size"] = binary_size(copy.size_bytes).into();
-    }
-    row
+    let mut document = row.clone();
+    document["size_bytes"] = json!(copy.size_bytes);
+    document["node_id"] = json!(peer.id);
+    row["size"] = binary_size(copy.size_bytes).into();
+    (document, row)
 }
 
 /// Runs `skep volume rm --replaced`: deletes the replaced copies of these volumes, or only the copy with this `id`.
@@ -173,7 +167,7 @@ pub fn remove(
     }
     warn_of_awaited_dumps(context, &names)?;
     let lines: Vec<String> = copies.iter().map(|(peer, copy)| describe_deletion(peer, copy)).collect();
-    question::ask(&lines.join("\n"), is_confirmed || copies.is_empty(), context.out.json, std::io::stdin().lock())?;
+    context.ui.confirm(Text::of(lines), is_confirmed || copies.is_empty())?;
 
     // One request deletes all of a node's copies of one name.
     let mut done = BTreeSet::new();
@@ -192,18 +186,11 @@ pub fn remove(
     let deleted: BTreeSet<&String> = copies.iter().map(|(_, copy)| &copy.name).collect();
     for name in &names {
         if !deleted.contains(name) {
-            warn(context.out.json, &clean(&format!("no node has shown a replaced copy of {name}")));
+            context.ui.warn(&format!("no node has shown a replaced copy of {name}"));
         }
     }
-    if context.out.json {
-        let row =
-            |(peer, copy): &(Peer, Replaced)| json!({ "name": copy.name, "node": peer.hostname, "path": copy.path });
-        return context.out.document(&copies.iter().map(row).collect()).map(drop);
-    }
-    for name in deleted {
-        context.out.line(name)?;
-    }
-    Ok(())
+    let row = |(peer, copy): &(Peer, Replaced)| json!({ "name": copy.name, "node": peer.hostname, "path": copy.path });
+    context.ui.report(&copies.iter().map(row).collect(), Text::of(deleted))
 }
 
 /// Warns of each volume that is empty because an interrupted restore has not loaded its dump.
@@ -213,7 +200,7 @@ fn warn_of_awaited_dumps(context: &mut CommandContext, names: &BTreeSet<String>)
         if state.is_some_and(|state| state.value.awaits_load_from.is_some()) {
             let text =
                 format!("{name} awaits a dump that has not been loaded, so a replaced copy may be its ONLY data");
-            warn(context.out.json, &clean(&text));
+            context.ui.warn(&text);
         }
     }
     Ok(())
@@ -225,7 +212,7 @@ fn describe_deletion(peer: &Peer, copy: &Replaced) -> String {
     let hostname = &peer.hostname;
     let size = binary_size(copy.size_bytes);
     let since = word(&json!(Timestamp(copy.replaced_ms)));
-    clean(&format!("This DELETES the copy of {name} that {hostname} has kept since {since}: {size} in {path}."))
+    format!("This DELETES the copy of {name} that {hostname} has kept since {since}: {size} in {path}.")
 }
 
 /// Returns the replaced copy with this `id`, or the newest copy if there is no id. `only` restricts the search to one
@@ -247,7 +234,7 @@ pub fn choose(
     }
     if own.len() > 1 {
         let text = format!("this is the newest of {} replaced copies; {LISTED}, and --id chooses one", own.len());
-        warn(context.out.json, &text);
+        context.ui.warn(&text);
     }
     own.pop().ok_or_else(|| Failure::refused(Code::NotFound, "it has no replaced copy").with_hint(LISTED))
 }
@@ -266,7 +253,7 @@ fn copies(context: &CommandContext, peers: Vec<Peer>) -> Vec<(Peer, Replaced)> {
     for (peer, answer) in ask_each::<Vec<Replaced>>(peers, &Action::ListReplaced) {
         match answer {
             Ok(copies) => all.extend(copies.into_iter().map(|copy| (peer.clone(), copy))),
-            Err(status) => warn(context.out.json, &clean(&format!("copies may be missing: {}", status.message))),
+            Err(status) => context.ui.warn(&format!("copies may be missing: {}", status.message)),
         }
     }
     all.order_by_key(|(_, copy)| (copy.name.clone(), copy.replaced_ms));

@@ -25,9 +25,7 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Status};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::CommandError;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::warn;
 use skep_deploy::command::progress::Progress;
 use skep_deploy::wait::{Goal, Target, WaitOptions, Waiter};
 use skep_manager::volumes::holds::under_way;
@@ -88,8 +86,9 @@ impl From<Upload> for StagedData {
 
 impl<'a> Session<'a> {
     pub fn new(context: &'a mut CommandContext, is_quiet: bool) -> Self {
-        let is_quiet = is_quiet || context.out.json;
-        Self { context, progress: Progress::new(is_quiet), is_quiet, show_at: monotonic(), hold: None }
+        let is_quiet = !context.ui.shows_progress(is_quiet);
+        let progress = Progress::new(&context.ui, is_quiet);
+        Self { context, progress, is_quiet, show_at: monotonic(), hold: None }
     }
 
     pub fn note(&mut self, text: &str) {
@@ -104,7 +103,7 @@ impl<'a> Session<'a> {
 
     pub fn warn(&mut self, text: &str) {
         self.progress.clear();
-        warn(self.context.out.json, &clean(text));
+        self.context.ui.warn(text);
     }
 
     /// Shows a line of progress, unless one was shown a moment ago. A log gets fewer lines than a terminal.

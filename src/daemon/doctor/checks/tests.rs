@@ -203,7 +203,7 @@ fn nothing_is_wrong_with_a_sound_manager() {
     assert!(findings.len() > 15);
     assert_eq!(exit(&findings) as u8, 0);
     let lines = lines(&findings);
-    assert!(lines[0].starts_with("ok    daemon       the manager answers on /d/skep.sock"), "{}", lines[0]);
+    assert!(lines.starts_with("ok    daemon       the manager answers on /d/skep.sock"), "{lines}");
     assert_eq!(rows(&findings)[0]["level"], "ok");
 }
 

@@ -307,7 +307,7 @@ fn resolve(address: &str) -> Vec<IpAddr> {
 /// `HOST:PORT`. The daemon says what is wrong with an address, and warns of a URL.
 pub(super) fn complete(text: &str) -> String {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest.trim_end_matches('/'));
-    address::complete("", bare, Some(address::DEFAULT_PORT), false).unwrap_or_default()
+    address::with_port("", bare, Some(address::DEFAULT_PORT)).unwrap_or_default()
 }
 
 /// Whether no other machine can reach the node.

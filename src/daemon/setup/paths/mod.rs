@@ -21,7 +21,7 @@ use skep_base::types::workload::node_list::{ListedNode, NodeList};
 use skep_base::types::workload::path_test::{PathReport, PathTest};
 use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{progress, warn};
+use skep_deploy::command::ui::Ui;
 use skep_manager::dispatcher;
 use skep_transport::client::Client;
 
@@ -36,7 +36,7 @@ pub fn nodes(client: &mut Client) -> Result<Vec<Node>, Failure> {
 }
 
 /// Has all nodes probe each other. `client` talks to a manager, and `joined` are the nodes that have just joined.
-pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Duration, json: bool) -> Result<(), Failure> {
+pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Duration, ui: &Ui) -> Result<(), Failure> {
     let began = monotonic();
     let round = || {
         let mut nodes = nodes(client)?;
@@ -54,19 +54,19 @@ pub fn test_all(client: &mut Client, joined: &BTreeSet<NodeId>, patience: Durati
         let is_incomplete = is_early && (joined.iter().any(is_late) || lacks_reports);
         Ok(Round { verdict: Verdict::of(&whole, &test.list, &reports), is_incomplete })
     };
-    let last = repeat(round, patience, json)?;
+    let last = repeat(round, patience, ui)?;
     if let Some(untested) = last.verdict.untested() {
-        warn(json, &untested);
+        ui.warn(&untested);
     }
-    conclude(&last, json)
+    conclude(&last, ui)
 }
 
 /// Warns if the swarm has exactly two managers.
-pub fn warn_of_two_managers(managers: usize, json: bool) {
+pub fn warn_of_two_managers(managers: usize, ui: &Ui) {
     if managers == 2 {
         let warning = "two managers are less available than one: losing either of them stops the swarm; add a third \
                        with `skep node add --role manager USER@HOST`, or make one a worker with `skep node demote NODE`";
-        warn(json, warning);
+        ui.warn(warning);
     }
 }
 
@@ -80,7 +80,7 @@ pub struct Round {
 pub fn repeat(
     mut round: impl FnMut() -> Result<Round, Failure>,
     patience: Duration,
-    json: bool,
+    ui: &Ui,
 ) -> Result<Round, Failure> {
     let deadline = monotonic() + patience;
     let mut has_told = false;
@@ -92,22 +92,22 @@ pub fn repeat(
             return Ok(last);
         }
         if last.verdict.has_faults() && !has_told {
-            progress(json, "waiting until the firewalls of all nodes admit each other");
+            ui.note("waiting until the firewalls of all nodes admit each other");
             has_told = true;
         }
         std::thread::sleep(PAUSE);
     }
 }
 
-pub fn conclude(last: &Round, json: bool) -> Result<(), Failure> {
+pub fn conclude(last: &Round, ui: &Ui) -> Result<(), Failure> {
     if let Some(warning) = last.verdict.behind_nat() {
-        warn(json, &warning);
+        ui.warn(&warning);
     }
     if let Some(failure) = last.verdict.failure() {
         return Err(failure);
     }
     if let Some(summary) = last.verdict.summary() {
-        progress(json, &summary);
+        ui.note(&summary);
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::escape::clean;
 use super::exit::{DONE, Ended, Failure};
-use super::output::Output;
+use crate::command::ui::{Ui, align};
 use skep_base::template::{RowTemplate, TemplateError};
 
 #[derive(Clone, Debug, Default, Args)]
@@ -73,17 +73,25 @@ impl Format {
         })
     }
 
-    pub fn print(&self, out: &mut Output, fields: &Fields<'_>, rows: impl IntoIterator<Item = Row>) -> Ended {
-        if out.json {
-            return Err(Failure::usage("--format cannot be used with --json").with_hint("use `--format json`"));
-        }
+    /// Refuses `--format` beside `--json`.
+    pub fn refuse_with_json(ui: &Ui) -> Result<(), Failure> {
+        ui.require_text("--format").map_err(|failure| failure.with_hint("use `--format json`"))
+    }
+
+    pub fn print(&self, ui: &Ui, fields: &Fields<'_>, rows: impl IntoIterator<Item = Row>) -> Ended {
+        Self::refuse_with_json(ui)?;
         let wrong = |error: TemplateError| {
             let names: Vec<String> = fields.headings.iter().map(|(name, _)| format!(".{name}")).collect();
             let why = error.message;
             Failure::usage(format!("--format: {why}")).with_hint(format!("the fields are {}", names.join(", ")))
         };
         let template = match self {
-            Self::Json => return rows.into_iter().try_for_each(|row| out.record(&row.fields).map(drop)).and(DONE),
+            Self::Json => {
+                for row in rows {
+                    ui.record(&row.fields)?;
+                }
+                return ui.flush().and(DONE);
+            }
             Self::Table(None) => RowTemplate::new(fields.table).map_err(wrong)?,
             Self::Table(Some(template)) | Self::Lines(template) => template.clone(),
         };
@@ -96,12 +104,14 @@ impl Format {
         }
         let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
         // The values are clean, and the user's own template may have colours.
-        out.bytes(if matches!(self, Self::Table(_)) { align(&text) } else { text }.as_bytes())?;
-        out.flush().and(DONE)
+        ui.bytes(
+            if matches!(self, Self::Table(_)) { align(&text, NARROWEST_CELL, COLUMN_GAP) } else { text }.as_bytes(),
+        )?;
+        ui.flush().and(DONE)
     }
 
     /// For a list that Docker lacks. The fields are those of `--json`, spelled as Docker would: `created_at` is `CreatedAt`.
-    pub fn print_own(&self, out: &mut Output, columns: &[(&str, &str)], rows: &[Value]) -> Ended {
+    pub fn print_own(&self, ui: &Ui, columns: &[(&str, &str)], rows: &[Value]) -> Ended {
         let keys = rows.first().and_then(Value::as_object).into_iter().flat_map(|row| row.keys());
         let mut headings: BTreeMap<_, _> =
             keys.map(|key| (field_name(key), key.replace('_', " ").to_uppercase())).collect();
@@ -113,14 +123,14 @@ impl Format {
             let fields = row.as_object().into_iter().flatten();
             Row::new(fields.map(|(key, value)| (field_name(key), value.clone())).collect())
         };
-        self.print(out, &Fields { headings: &headings, table: &table }, rows.iter().map(rename))
+        self.print(ui, &Fields { headings: &headings, table: &table }, rows.iter().map(rename))
     }
 
     /// Prints the objects of `--json`, for a list whose usual table has other cells than those objects have fields.
-    pub fn print_documents(&self, out: &mut Output, documents: &[Value]) -> Ended {
+    pub fn print_documents(&self, ui: &Ui, documents: &[Value]) -> Ended {
         // Without an object the fields are not known, so a table could only refuse its headings.
         let format = if documents.is_empty() { &Self::Json } else { self };
-        format.print_own(out, &[], documents)
+        format.print_own(ui, &[], documents)
     }
 }
 
@@ -162,27 +172,8 @@ fn field_name(key: &str) -> String {
         .collect()
 }
 
-/// Pads the cells that end in a tab, with the measures of Docker's tables.
-fn align(text: &str) -> String {
-    let mut widths = Vec::new();
-    for line in text.lines() {
-        for (column, cell) in line.split('\t').enumerate().take(line.matches('\t').count()) {
-            widths.resize(widths.len().max(column + 1), NARROWEST_COLUMN);
-            widths[column] = widths[column].max(cell.chars().count() + COLUMN_GAP);
-        }
-    }
-    let mut aligned = String::new();
-    for line in text.lines() {
-        let (cells, last) = line.rsplit_once('\t').map_or((None, line), |(cells, last)| (Some(cells), last));
-        for (cell, width) in cells.into_iter().flat_map(|cells| cells.split('\t')).zip(&widths) {
-            aligned.extend(cell.chars().chain(std::iter::repeat(' ')).take(*width));
-        }
-        aligned.extend([last, "\n"]);
-    }
-    aligned
-}
-
-const NARROWEST_COLUMN: usize = 10;
+/// These are the measures of Docker's tables, whose columns are at least 10 wide with their gap.
+const NARROWEST_CELL: usize = 7;
 const COLUMN_GAP: usize = 3;
 
 #[cfg(test)]
@@ -190,12 +181,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::command::ui::Form;
 
     fn printed(format: &str) -> Result<String, String> {
         let (reader, writer) = std::io::pipe().unwrap();
         let rows = [json!({ "node_id": "a", "name": "a-long-name\t" }), json!({ "node_id": "b", "name": null })];
         let columns = [("NAME", "name"), ("NODE", "node_id")];
-        let ended = Format::parse(format)?.print_own(&mut Output::new(Box::new(writer), false), &columns, &rows);
+        let ended = Format::parse(format)?.print_own(&ui_for(writer), &columns, &rows);
         ended.map(|_| std::io::read_to_string(reader).unwrap()).map_err(|failure| failure.message)
     }
 
@@ -213,9 +205,13 @@ mod tests {
         assert!(printed("{{.Name").is_err());
     }
 
+    fn ui_for(stdout: std::io::PipeWriter) -> Ui {
+        Ui::with_streams(Form::Text, Box::new(stdout), Box::new(std::io::sink()))
+    }
+
     fn printed_documents(format: &str, documents: &[Value]) -> String {
         let (reader, writer) = std::io::pipe().unwrap();
-        Format::parse(format).unwrap().print_documents(&mut Output::new(Box::new(writer), false), documents).unwrap();
+        Format::parse(format).unwrap().print_documents(&ui_for(writer), documents).unwrap();
         std::io::read_to_string(reader).unwrap()
     }
 

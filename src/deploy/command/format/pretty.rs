@@ -4,11 +4,12 @@ use serde_json::Value;
 
 use super::rows::{capitalized, go_time};
 use crate::command::escape::clean;
-use crate::command::output::word;
+use crate::command::objects::word;
+use crate::command::ui::Text;
 use skep_base::types::size::binary_size;
 
 /// `node` is the node as the Docker API shows it.
-pub fn node(node: &Value) -> String {
+pub fn node(node: &Value) -> Text {
     let text = |pointer: &str| clean(node.pointer(pointer).and_then(Value::as_str).unwrap_or_default());
     let number = |name: &str| node["Description"]["Resources"][name].as_u64().unwrap_or(0);
     let mut page = Page::default();
@@ -40,7 +41,7 @@ pub fn node(node: &Value) -> String {
     page.field(" TrustRoot:\n", &word(&node["Description"]["TLSInfo"]["TrustRoot"]));
     page.field(" Issuer Subject:\t", &text("/Description/TLSInfo/CertIssuerSubject"));
     page.field(" Issuer Public Key:\t", &text("/Description/TLSInfo/CertIssuerPublicKey"));
-    page.0
+    Text::block(&page.0)
 }
 
 #[derive(Default)]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Fields, Format, Row};
+use crate::command::objects::word;
 use crate::command::objects::{self, SHORT_ID};
-use crate::command::output::word;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Network, PortConfig, PublishMode, ServiceMode};
 use skep_base::types::workload::image::without_digest;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{Progress, Style};
-use crate::command::heartbeat;
+use crate::command::ui::Ui;
 use skep_base::sys::order::Order as _;
 
 /// The progress of all services of `skep up`, under a headline.
@@ -33,9 +33,9 @@ struct Row {
 }
 
 impl Board {
-    pub fn new(verbosity: Verbosity, services: impl Iterator<Item = String>) -> Self {
+    pub fn new(ui: &Ui, verbosity: Verbosity, services: impl Iterator<Item = String>) -> Self {
         let is_verbose = verbosity == Verbosity::Verbose;
-        let mut progress = Progress::new(verbosity == Verbosity::Quiet);
+        let mut progress = Progress::new(ui, verbosity == Verbosity::Quiet);
         if is_verbose {
             progress.style = Style::Plain { last: String::new() };
         }
@@ -69,7 +69,7 @@ impl Board {
         } else if self.logged.insert(headline.replace(|character: char| character.is_ascii_digit(), "")) {
             self.progress.note(headline);
         }
-        heartbeat::set_activity(headline);
+        self.progress.ui.set_activity(headline);
     }
 
     /// Sets the state of a service, which is active while the command waits for it. A log gets the state that ends the
@@ -87,7 +87,7 @@ impl Board {
         for service in services {
             self.set_row(service, state, true);
         }
-        heartbeat::set_activity(&format!("{}: {state}", services.join(", ")));
+        self.progress.ui.set_activity(&format!("{}: {state}", services.join(", ")));
     }
 
     /// Shows a result. A log gets one line for all of `services`.
@@ -121,11 +121,11 @@ impl Board {
         }
 
         if is_active {
-            heartbeat::set_activity(&format!("{service}: {state}"));
+            self.progress.ui.set_activity(&format!("{service}: {state}"));
         } else if let Some(awaited) = self.rows.iter().find(|row| row.is_active) {
-            heartbeat::set_activity(&format!("{}: {}", awaited.service, awaited.state));
+            self.progress.ui.set_activity(&format!("{}: {}", awaited.service, awaited.state));
         } else if !self.headline.is_empty() {
-            heartbeat::set_activity(&self.headline);
+            self.progress.ui.set_activity(&self.headline);
         }
     }
 
@@ -153,10 +153,11 @@ const MAX_NAME_COLUMNS: usize = 24;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::ui::Form;
 
     #[test]
     fn a_log_gets_only_results_and_the_end_of_each_wait() {
-        let mut board = Board::new(Verbosity::Quiet, std::iter::empty());
+        let mut board = Board::new(&Ui::new(Form::Text), Verbosity::Quiet, std::iter::empty());
         board.work(&["job", "web"], "building");
         board.report(&["job", "web"], "built");
         for running in [0, 1, 2, 2] {

@@ -4,18 +4,19 @@
 mod board;
 
 use std::cell::RefCell;
-use std::io::{Write as _, stderr};
+use std::io::stderr;
 use std::rc::Rc;
 use std::time::Duration;
 
 pub use self::board::{Board, Verbosity};
 use super::escape::clean;
-use super::heartbeat;
-use super::output::tell;
+use crate::command::ui::{Text, Ui, fitting};
+use serde_json::Value;
 use skep_base::sys::time::{Instant, monotonic};
 
 /// The display of one wait: a headline, and on a terminal some details below it.
 pub struct Progress {
+    ui: Ui,
     style: Style,
     /// `show` prints nothing before this time, so that a short wait shows only its result.
     next_at: Instant,
@@ -37,20 +38,21 @@ enum Style {
 }
 
 impl Progress {
-    pub fn new(quiet: bool) -> Self {
-        let style = if quiet {
+    pub fn new(ui: &Ui, is_quiet: bool) -> Self {
+        let style = if !ui.shows_progress(is_quiet) {
             Style::Quiet
-        } else if heartbeat::can_redraw() {
+        } else if ui.can_redraw() {
             Style::Terminal { drawn_rows: 0, drawn_columns: 0 }
         } else {
             Style::Plain { last: String::new() }
         };
-        Self { style, next_at: monotonic() + PERIOD }
+        Self { ui: ui.clone(), style, next_at: monotonic() + PERIOD }
     }
 
     /// Returns a display that shows its progress on `board`.
     pub fn on(board: Rc<RefCell<Board>>) -> Self {
-        Self { style: Style::Board(board), next_at: monotonic() }
+        let ui = board.borrow().progress.ui.clone();
+        Self { ui, style: Style::Board(board), next_at: monotonic() }
     }
 
     /// Returns whether the progress goes to a board, which shows all services at once.
@@ -97,9 +99,7 @@ impl Progress {
     /// Erases the last frame, so that a message can be printed. The next state is drawn below that message.
     pub fn clear(&mut self) {
         match &mut self.style {
-            Style::Terminal { drawn_rows: rows @ 1.., .. } => {
-                let _ = heartbeat::make_way(|| write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows)));
-            }
+            Style::Terminal { drawn_rows: rows @ 1.., .. } => self.ui.erase(std::mem::take(rows)),
             Style::Board(board) => board.borrow_mut().clear(),
             _ => {}
         }
@@ -122,16 +122,22 @@ impl Progress {
         match &self.style {
             Style::Quiet => {}
             Style::Board(board) => board.borrow().progress.note(text),
-            Style::Plain { .. } | Style::Terminal { .. } => tell(&clean(text)),
+            Style::Plain { .. } | Style::Terminal { .. } => self.ui.note(text),
         }
+    }
+
+    /// Like [`Self::note`], for something that a script is told too, also with `--quiet`.
+    pub fn notify(&self, json: &Value, text: &str) {
+        self.ui.notify(json, Text::new());
+        self.note(text);
     }
 
     /// Shows a state at once, also if another was shown a moment ago. A wait calls it for its last state.
     pub fn finish(&mut self, headline: &str, details: impl FnOnce() -> Vec<String>) {
-        heartbeat::set_activity(headline);
+        self.ui.set_activity(headline);
         match &mut self.style {
             Style::Plain { last } if last != headline => {
-                tell(&clean(headline));
+                self.ui.note(headline);
                 headline.clone_into(last);
             }
             Style::Quiet | Style::Plain { .. } => {}
@@ -145,10 +151,10 @@ impl Progress {
                     *drawn_rows = 0;
                 }
                 let up = if *drawn_rows == 0 { String::new() } else { format!("\x1b[{drawn_rows}A") };
-                // The frame turns line wrapping off while it is drawn, because wide characters could make a row longer
-                // than it was counted.
+                // The frame turns line wrapping off while it is drawn, because terminals disagree about the width of some
+                // characters.
                 let frame = format!("{up}\r\x1b[?7l{}\x1b[K\n\x1b[J\x1b[?7h", rows.join("\x1b[K\n"));
-                heartbeat::redraw(&frame);
+                self.ui.redraw(frame);
                 *drawn_rows = rows.len();
             }
         }
@@ -165,10 +171,16 @@ fn size() -> (usize, usize) {
 fn layout(headline: &str, details: &[String], columns: usize, height: usize) -> Vec<String> {
     let width = columns - 1;
     let max_rows = MAX_ROWS.min(height - 1);
-    let headline: Vec<char> = clean(headline).chars().collect();
-    let mut rows: Vec<String> = headline.chunks(width).take(max_rows).map(String::from_iter).collect();
+    let headline = clean(headline);
+    let mut rest = headline.as_str();
+    let mut rows = Vec::new();
+    while !rest.is_empty() && rows.len() < max_rows {
+        let row = fitting(rest, width);
+        rest = &rest[row.len()..];
+        rows.push(row.to_owned());
+    }
 
-    let fit = |line: &str| clean(line.trim_end()).chars().take(width).collect::<String>();
+    let fit = |line: &str| fitting(&clean(line.trim_end()), width).to_owned();
     let room = max_rows - rows.len();
     if details.len() <= room {
         rows.extend(details.iter().map(|line| fit(line)));
@@ -195,5 +207,6 @@ mod tests {
         assert_eq!(rows, ["web: 1 of 9 ", "tasks", "  web.1 \u{fffd}[2J", "  web.2 \u{fffd}[2J", "  and 7 more"]);
         assert_eq!(layout("web", &slots, 80, 24).len(), 10);
         assert_eq!(layout("web", &slots, 2, 2), ["w"]);
+        assert_eq!(layout("東京都", &["🚀🚀🚀".to_owned()], 6, 24), ["東京", "都", "🚀🚀"]);
     }
 }

@@ -9,25 +9,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{Context, MAX_MANAGERS, SavedContexts, Selected, VARIABLE};
-use crate::command::output::warn;
+use crate::command::ui::Ui;
 use skep_base::types::NodeId;
 use skep_base::types::api::{Answer, QueryKind};
 use skep_transport::client::{Client, SshTarget};
 
 /// Asks for the members beside the command's first request. It never fails the command, which may well work with the
 /// addresses that it has.
-pub(super) fn follow(selected: &Selected, client: &mut Client, timeout: Duration, json: bool) {
+pub(super) fn follow(selected: &Selected, client: &mut Client, timeout: Duration, ui: &Ui) {
     let Some(place) = client.manager_in_use() else { return };
     let manager = client.hello().node_id;
     let selected = selected.clone();
+    let ui = ui.clone();
     client.ask_aside(QueryKind::Members, timeout.min(TIMEOUT), move |answer| {
         if let Some(view) = View::of(answer, manager, place) {
-            follow_view(&selected, &view, json);
+            follow_view(&selected, &view, &ui);
         }
     });
 }
 
-fn follow_view(selected: &Selected, view: &View, json: bool) {
+fn follow_view(selected: &Selected, view: &View, ui: &Ui) {
     let context = &selected.context;
     let warning = match &selected.name {
         Some(name) => follow_saved(name, context, view),
@@ -38,7 +39,7 @@ fn follow_view(selected: &Selected, view: &View, json: bool) {
         }),
     };
     if let Some(warning) = warning {
-        warn(json, &warning);
+        ui.warn(&warning);
     }
 }
 

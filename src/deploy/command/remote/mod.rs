@@ -12,17 +12,15 @@
 //! | `saved` | the files of saved contexts |
 
 use std::path::Path;
-use std::sync::{Mutex, Once};
+use std::sync::{Once, OnceLock};
 
 use serde_json::json;
 
 use super::args::Common;
-use super::escape::clean;
 use super::exit::Failure;
-use super::output::{tell, tell_json, warn};
+use crate::command::ui::Ui;
 use skep_base::pki;
 use skep_base::sys::environment;
-use skep_base::sys::mutex::lock;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::object::Sensitive;
 use skep_transport::client::{Client, ManagerAddress, SshTarget, TlsTarget};
@@ -43,9 +41,8 @@ pub struct Selected {
 }
 
 /// Moves `SKEP_CONTEXT` into `common`, where `--context` comes first. No child program inherits the key then.
-pub fn take_variable(common: &mut Common) -> Result<(), Failure> {
+pub fn take_variable(ui: &Ui, common: &mut Common) -> Result<(), Failure> {
     let variable = environment::take(VARIABLE);
-    let json = common.json;
     match &common.context {
         // A CI system gives that for a secret that is missing. The command would go to another swarm.
         None if variable.as_ref().is_some_and(|value| value.is_empty()) && follows_contexts(common) => {
@@ -58,10 +55,10 @@ pub fn take_variable(common: &mut Common) -> Result<(), Failure> {
                 .with_hint("log in to the node to run it there"));
         }
         Some(_) if !follows_contexts(common) => {
-            warn(json, "--context has no effect: --socket, --data-dir, SKEP_SOCKET or SKEP_DATA_DIR comes first");
+            ui.warn("--context has no effect: --socket, --data-dir, SKEP_SOCKET or SKEP_DATA_DIR comes first");
         }
         Some(given) if given.0.starts_with(line::PREFIX.as_bytes()) => {
-            warn(json, "other users of this machine can read a key in --context; put the line into SKEP_CONTEXT");
+            ui.warn("other users of this machine can read a key in --context; put the line into SKEP_CONTEXT");
         }
         Some(_) => {}
     }
@@ -119,27 +116,26 @@ fn follows_contexts(common: &Common) -> bool {
 }
 
 impl Selected {
-    pub fn connect(&self, common: &Common, json: bool) -> Result<Client, Failure> {
+    pub fn connect(&self, common: &Common, ui: &Ui) -> Result<Client, Failure> {
         let timeout = common.timeout;
         let Context { swarm, user, managers, .. } = &self.context;
         let claim = user.as_ref().and_then(|user| pki::user::Claim::of_pem(&user.certificate_pem).ok());
         if let Some(warning) = claim.and_then(|claim| claim.expiry_warning(wall_ms())) {
             // A command may connect several times.
             static WARNING: Once = Once::new();
-            WARNING.call_once(|| warn(json, &warning));
+            WARNING.call_once(|| ui.warn(&warning));
         }
         let user = user.as_ref().map(|user| user.name.as_str());
-        *lock(&NOTICE) = Some(match json {
-            true => Notice::Json(json!({ "swarm": swarm, "context": self.name, "user": user })),
-            false => {
-                let place = self.name.as_ref().map_or(format!("at {}", managers[0]), |it| format!("of context {it}"));
-                let user = user.map(|user| format!(", as user {user}")).unwrap_or_default();
-                Notice::Text(clean(&format!("skep: changing swarm {swarm} {place}{user}")))
-            }
-        });
+        let place = self.name.as_ref().map_or(format!("at {}", managers[0]), |it| format!("of context {it}"));
+        let as_user = user.map(|user| format!(", as user {user}")).unwrap_or_default();
+        ui.prepare_announcement(
+            json!({ "swarm": swarm, "context": self.name, "user": user }),
+            format!("skep: changing swarm {swarm} {place}{as_user}"),
+        );
+        COMMAND_UI.get_or_init(|| ui.clone());
         let mut client = Client::any(*swarm, self.context.addresses()?, announce, common.needs_stream, timeout)?;
         static FOLLOWED: Once = Once::new();
-        FOLLOWED.call_once(|| members::follow(self, &mut client, timeout, json));
+        FOLLOWED.call_once(|| members::follow(self, &mut client, timeout, ui));
         Ok(client)
     }
 }
@@ -169,23 +165,14 @@ impl Context {
     }
 }
 
-/// Says on standard error which swarm the command changes: once, and only through a context. The client calls it before
-/// a change.
-pub fn announce() {
-    let notice = lock(&NOTICE).take();
-    match notice {
-        Some(Notice::Json(object)) => tell_json(&object),
-        Some(Notice::Text(text)) => tell(&text),
-        None => {}
+/// Says on standard error which swarm the command changes. The client calls it before a change.
+fn announce() {
+    if let Some(ui) = COMMAND_UI.get() {
+        ui.announce();
     }
 }
 
-enum Notice {
-    Text(String),
-    Json(serde_json::Value),
-}
-
-/// A process runs one command, whose questions, clients and streams share this.
-static NOTICE: Mutex<Option<Notice>> = Mutex::new(None);
+/// The client takes a plain function for [`announce`], which finds the command's `Ui` here.
+static COMMAND_UI: OnceLock<Ui> = OnceLock::new();
 
 pub const VARIABLE: &str = "SKEP_CONTEXT";

@@ -22,11 +22,9 @@ use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Code, Kind, NodeId};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::heartbeat::{self, Heartbeat};
-use skep_deploy::command::output::warn;
-use skep_deploy::command::{protections, question};
+use skep_deploy::command::protections;
+use skep_deploy::command::ui::Text;
 use skep_deploy::lease::Lease;
 use skep_deploy::queries::{is_preview, swarm, tasks_of};
 use skep_deploy::removal::wait_for_tasks_to_end;
@@ -45,8 +43,7 @@ pub struct Target<'a> {
 /// Finds the stack's data, asks the user, and removes the stack with its own volumes.
 pub fn run(context: &mut CommandContext, target: &Target<'_>) -> Result<(), Failure> {
     let stack = target.stack;
-    let json = context.out.json;
-    let _heartbeat = Heartbeat::start(target.is_quiet || json, &format!("looking for the data of {stack}"));
+    let _heartbeat = context.ui.heartbeat(target.is_quiet, &format!("looking for the data of {stack}"));
     if let Some(user) = context.client.restricted_user(context.timeout)? {
         if user.pattern_for(stack).is_none() {
             context.client.report_denial(stack, "--volumes", context.timeout);
@@ -60,10 +57,8 @@ pub fn run(context: &mut CommandContext, target: &Target<'_>) -> Result<(), Fail
         }
         // A pull request may be closed without ever having had a preview, and a job may run twice.
         if !is_preview(context, stack)? {
-            warn(json, &format!("the stack {stack} has nothing to remove"));
-            if json {
-                context.out.document(&json!([]))?;
-            }
+            context.ui.warn(&format!("the stack {stack} has nothing to remove"));
+            context.ui.print_json(&json!([]))?;
             return Ok(());
         }
     }
@@ -84,20 +79,19 @@ fn confirm(
     volumes: &[VolumeSummary],
 ) -> Result<(), Failure> {
     let stack = target.stack;
-    let json = context.out.json;
     let has_no_services_or_volumes =
         inventory.services.is_empty() && volumes.is_empty() && inventory.unpinned.is_empty();
     let has_nothing_to_remove = has_no_services_or_volumes
         && inventory.variables.is_empty()
         && swarm(context).plan_removal(stack)?.steps.is_empty();
     if has_nothing_to_remove {
-        warn(json, &format!("the stack {stack} has nothing to remove"));
+        context.ui.warn(&format!("the stack {stack} has nothing to remove"));
     } else if !target.is_confirmed {
         let mut text = describe(context, stack, inventory, volumes);
         if protections::is_protected(context, stack)? {
-            text += "\nThe stack is PROTECTED.";
+            text.line("The stack is PROTECTED.");
         }
-        question::ask(&text, false, json, std::io::stdin().lock())?;
+        context.ui.confirm(&text, false)?;
     }
     Ok(())
 }
@@ -116,10 +110,7 @@ fn remove_under_lease(
     let result = removal.carry_out(inventory, volumes);
     let rows = removal.rows;
     lease.finish(context, if result.is_ok() { DeployOutcome::Succeeded } else { DeployOutcome::Interrupted });
-    if context.out.json {
-        context.out.document(&Value::Array(rows))?;
-    }
-    context.out.flush()?;
+    context.ui.print_json(&Value::Array(rows))?;
     result
 }
 
@@ -190,7 +181,7 @@ impl Removal<'_> {
         tasks.nodes = Peer::up(self.context)?.iter().map(|peer| peer.id.to_string()).collect();
         wait_for_tasks_to_end(self.context, &self.waiter, self.target.stack, &tasks)?;
         while let Some(claim) = undeleted.last() {
-            heartbeat::set_activity(&format!("deleting the volume {}", claim.name));
+            self.context.ui.set_activity(&format!("deleting the volume {}", claim.name));
             self.delete(|context| volume::delete(context, claim)).map_err(cannot("delete volume", &claim.name))?;
             self.report("delete", "volume", &claim.name, None)?;
             undeleted.pop();
@@ -255,13 +246,9 @@ impl Removal<'_> {
 
     /// Prints a line about one object, or keeps it for `--json`.
     fn report(&mut self, action: &str, kind: &str, name: &str, reason: Option<&str>) -> Result<(), Failure> {
-        if self.context.out.json {
-            self.rows.push(json!({ "action": action, "kind": kind, "name": name, "reason": reason }));
-            return Ok(());
-        }
+        self.rows.push(json!({ "action": action, "kind": kind, "name": name, "reason": reason }));
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-        self.context.out.line(&clean(&format!("{action:6} {kind:7} {name}{reason}")))?;
-        self.context.out.flush().map(drop)
+        self.context.ui.print(format!("{action:6} {kind:7} {name}{reason}"))
     }
 }
 
@@ -293,7 +280,7 @@ fn check_nodes(context: &mut CommandContext, stack: &str, volumes: &[VolumeSumma
 }
 
 /// Returns the text of the question, which lists what is removed, deleted and kept.
-fn describe(context: &CommandContext, stack: &str, inventory: &Inventory, volumes: &[VolumeSummary]) -> String {
+fn describe(context: &CommandContext, stack: &str, inventory: &Inventory, volumes: &[VolumeSummary]) -> Text {
     let mut lines = vec![format!("This removes the stack {stack} with its secrets, networks and history.")];
     if !inventory.services.is_empty() {
         let names: Vec<&str> = inventory.services.iter().map(String::as_str).collect();
@@ -317,7 +304,7 @@ fn describe(context: &CommandContext, stack: &str, inventory: &Inventory, volume
     for (name, reason) in &inventory.kept {
         lines.push(format!("It keeps {name}: {reason}."));
     }
-    lines.iter().map(|line| clean(line)).collect::<Vec<_>>().join("\n")
+    Text::of(lines)
 }
 
 /// How long the deletion of a volume is retried. A volume is in use until its node has removed the containers of the

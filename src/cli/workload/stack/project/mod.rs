@@ -31,9 +31,8 @@ use skep_deploy::command::args::{Common, WriteArgs};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::{CommandError, cannot};
 use skep_deploy::command::exit::{Exit, Failure};
-use skep_deploy::command::heartbeat::Heartbeat;
-use skep_deploy::command::output::{Output, tell, warn};
 use skep_deploy::command::protections;
+use skep_deploy::command::ui::{Text, Ui};
 use skep_deploy::observer::with_warnings;
 use skep_deploy::project::{DeployedNames, LocatedProject, checks};
 use skep_deploy::queries::{ask_for_project, services_of, tasks_of};
@@ -43,11 +42,11 @@ use skep_deploy::wait::WaitOptions;
 pub use self::args::ProjectCommand;
 
 /// Runs `skep down`, `ps`, `logs`, `restart`, `stop` or `start`.
-pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result<Exit, CommandError> {
+pub fn project(common: &Common, command: &ProjectCommand, ui: &Ui) -> Result<Exit, CommandError> {
     match command {
         ProjectCommand::Down(args) => {
             let (mut context, names) =
-                open_project(common, out, &args.project, "`skep stack stop STACK`", Intent::Change)?;
+                open_project(common, ui, &args.project, "`skep stack stop STACK`", Intent::Change)?;
             let stack = &names.stack;
             if args.volumes {
                 let external = names.external_volumes;
@@ -58,13 +57,12 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
             }
         }
         ProjectCommand::Ps(args) => {
-            let (context, names) =
-                &mut open_project(common, out, &args.project, "`skep stack ps STACK`", Intent::Read)?;
+            let (context, names) = &mut open_project(common, ui, &args.project, "`skep stack ps STACK`", Intent::Read)?;
             list(context, &names.stack, args)?;
         }
         ProjectCommand::Logs(args) => {
             let (context, names) =
-                &mut open_project(common, out, &args.project, "`skep stack logs STACK`", Intent::Read)?;
+                &mut open_project(common, ui, &args.project, "`skep stack logs STACK`", Intent::Read)?;
             let stack = &names.stack;
             let services = select(context, stack, &args.services)?;
             logs::print(context, scope(stack, &args.services, &services), &args.options)
@@ -72,11 +70,11 @@ pub fn project(common: &Common, command: &ProjectCommand, out: Output) -> Result
         }
         ProjectCommand::Restart(args) => {
             let (context, names) =
-                &mut open_project(common, out, &args.project, "`skep stack restart STACK`", Intent::Change)?;
+                &mut open_project(common, ui, &args.project, "`skep stack restart STACK`", Intent::Change)?;
             restart(context, &names.stack, args)?;
         }
-        ProjectCommand::Stop { args, yes } => stop_services(common, out, args, *yes)?,
-        ProjectCommand::Start(args) => start_services(common, out, args)?,
+        ProjectCommand::Stop { args, yes } => stop_services(common, ui, args, *yes)?,
+        ProjectCommand::Start(args) => start_services(common, ui, args)?,
     }
     Ok(Exit::Done)
 }
@@ -90,8 +88,8 @@ pub(super) enum Intent {
 
 impl Intent {
     /// Connects to the project's swarm. A change is refused if another project may own the stack.
-    pub fn connect(self, common: &Common, out: Output, project: &LocatedProject) -> Result<CommandContext, Failure> {
-        let mut context = project.connect(common, out)?;
+    pub fn connect(self, common: &Common, ui: &Ui, project: &LocatedProject) -> Result<CommandContext, Failure> {
+        let mut context = project.connect(common, ui)?;
         ask_for_project(&mut context, &project.name);
         if self == Self::Change {
             checks::directory(&mut context, project, Some("--stack"))?;
@@ -111,13 +109,13 @@ impl Intent {
 /// needs no Compose file.
 fn open_project(
     common: &Common,
-    out: Output,
+    ui: &Ui,
     args: &ProjectArgs,
     stack_command: &str,
     intent: Intent,
 ) -> Result<(CommandContext, DeployedNames), Failure> {
     if args.stack.is_some() && intent == Intent::Read {
-        let (context, stack) = open_stack(common, out, args, intent)?;
+        let (context, stack) = open_stack(common, ui, args, intent)?;
         return Ok((context, DeployedNames { stack, external_volumes: BTreeSet::new() }));
     }
     let located = LocatedProject::new(args.files(), args.stack.as_deref()).map_err(|failure| {
@@ -125,9 +123,9 @@ fn open_project(
         let hint = if failure.hint.is_empty() { alternative } else { format!("{}; {alternative}", failure.hint) };
         failure.with_hint(hint)
     })?;
-    let mut context = intent.connect(common, out, &located)?;
+    let mut context = intent.connect(common, ui, &located)?;
     let project_name = located.name.clone();
-    let names = with_warnings(common.json, |warnings| located.deployed_names(&mut context, warnings))?;
+    let names = with_warnings(ui, |warnings| located.deployed_names(&mut context, warnings))?;
     if intent == Intent::Change {
         refuse_former_name(&project_name, &names.stack)?;
     }
@@ -139,23 +137,23 @@ fn open_project(
 /// yet, and with `--stack` there need be no Compose file.
 pub(super) fn open_stack(
     common: &Common,
-    out: Output,
+    ui: &Ui,
     args: &ProjectArgs,
     intent: Intent,
 ) -> Result<(CommandContext, String), Failure> {
     if let Some(pattern) = args.stack.as_ref().filter(|stack| is_stack_pattern(stack)) {
         // A pattern of previews names no project, but the files here may still name the swarm.
         let context = match LocatedProject::new(args.files(), None) {
-            Ok(located) => located.connect(common, out)?,
-            Err(failure) if failure.exit == Exit::Usage => CommandContext::open(common, out)?,
+            Ok(located) => located.connect(common, ui)?,
+            Err(failure) if failure.exit == Exit::Usage => CommandContext::open(common, ui)?,
             Err(failure) => return Err(failure),
         };
         return Ok((context, pattern.clone()));
     }
     let Some(located) = args.locate()? else {
-        return Ok((CommandContext::open(common, out)?, args.stack.clone().unwrap_or_default()));
+        return Ok((CommandContext::open(common, ui)?, args.stack.clone().unwrap_or_default()));
     };
-    let mut context = intent.connect(common, out, &located)?;
+    let mut context = intent.connect(common, ui, &located)?;
     let stack = located.name.clone();
     if args.stack.is_none() {
         refuse_former_name(&stack, &located.stack_name(&mut context))?;
@@ -175,8 +173,8 @@ fn refuse_former_name(project_name: &str, stack: &str) -> Result<(), Failure> {
 }
 
 /// Runs `skep stop`.
-fn stop_services(common: &Common, out: Output, args: &ServicesArgs, assumes_yes: bool) -> Result<(), CommandError> {
-    let (context, stack) = &mut open_stack(common, out, &args.project, Intent::Change)?;
+fn stop_services(common: &Common, ui: &Ui, args: &ServicesArgs, assumes_yes: bool) -> Result<(), CommandError> {
+    let (context, stack) = &mut open_stack(common, ui, &args.project, Intent::Change)?;
     if let [word] = args.services.as_slice()
         && end_detached_command(context, stack, word)?
     {
@@ -188,9 +186,9 @@ fn stop_services(common: &Common, out: Output, args: &ServicesArgs, assumes_yes:
         let specs = services.iter().map(|summary| &summary.service.spec);
         let lasting: Vec<_> = specs.filter(|spec| !spec.mode.is_job()).cloned().collect();
         let protected = protections::protected_stacks(context).map_err(Failure::from)?;
-        protections::confirm_services(common.json, "stop", &lasting, &protected)?;
+        protections::confirm_services(ui, "stop", &lasting, &protected)?;
     }
-    let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("stopping {}", args.services.join(", ")));
+    let _heartbeat = ui.heartbeat(args.quiet, &format!("stopping {}", args.services.join(", ")));
     let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
     end_detached_commands(context, stack, &services)?;
     start_stop::stop_services(context, services, wait, !args.detach, &mut StepReport::default())
@@ -229,8 +227,8 @@ fn end_detached_commands(
 }
 
 /// Runs `skep start`.
-fn start_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(), CommandError> {
-    let (context, stack) = &mut open_stack(common, out, &args.project, Intent::Change)?;
+fn start_services(common: &Common, ui: &Ui, args: &ServicesArgs) -> Result<(), CommandError> {
+    let (context, stack) = &mut open_stack(common, ui, &args.project, Intent::Change)?;
     let services = select(context, stack, &args.services)?;
     for other in deployed_services(context, stack)? {
         let other_name = name(&other);
@@ -239,10 +237,10 @@ fn start_services(common: &Common, out: Output, args: &ServicesArgs) -> Result<(
             DEPENDS_ON.of(&summary.service.spec.annotations.labels).contains_key(&other_name)
         };
         if !is_named && STOPPED.of(&other.service.spec.annotations.labels) && services.iter().any(needs_other) {
-            warn(common.json, &format!("the dependency {other_name} stays stopped; name it to start it too"));
+            ui.warn(&format!("the dependency {other_name} stays stopped; name it to start it too"));
         }
     }
-    let _heartbeat = Heartbeat::start(args.quiet || common.json, &format!("starting {}", args.services.join(", ")));
+    let _heartbeat = ui.heartbeat(args.quiet, &format!("starting {}", args.services.join(", ")));
     let wait = WaitOptions { is_quiet: args.quiet, ..WaitOptions::default() };
     start_stop::start_services(context, stack, services, wait, !args.detach, &mut StepReport::default())
 }
@@ -253,13 +251,12 @@ fn stop(context: &mut CommandContext, stack: &str, args: &DownArgs) -> Result<()
     protect::confirm(context, "stop", stack, args.yes)?;
     end_detached_commands(context, stack, &services)?;
 
-    let is_silent = args.quiet || context.out.json;
-    let _heartbeat = Heartbeat::start(is_silent, &format!("stopping {stack}"));
+    let _heartbeat = context.ui.heartbeat(args.quiet, &format!("stopping {stack}"));
     let wait_options = WaitOptions { is_quiet: args.quiet, fails_fast: false };
     let waits_for_tasks = true;
     start_stop::run(context, stack, Switch::Stop, wait_options, waits_for_tasks, &mut StepReport::default())?;
-    if !is_silent {
-        tell(&format!("{stack} is stopped, and keeps its data; `skep up` starts it again"));
+    if !args.quiet {
+        context.ui.note(format!("{stack} is stopped, and keeps its data; `skep up` starts it again"));
     }
     Ok(())
 }
@@ -273,10 +270,10 @@ fn list(context: &mut CommandContext, stack: &str, args: &PsArgs) -> Result<(), 
     let shows_past_tasks = args.all || is_filtered;
     let hidden_tasks = if shows_past_tasks { BTreeSet::new() } else { past::tasks(context, &task_filter)? };
 
-    let is_for_people = !context.out.json && !args.list.quiet && args.list.format.get(false).is_none();
+    let is_for_people = context.ui.shows_progress(args.list.quiet) && args.list.format.get(false).is_none();
     if is_for_people && !is_filtered {
         read::service_table(context, &services)?;
-        context.out.line("")?;
+        context.ui.print(Text::of([""]))?;
     }
 
     // A filter may name a service by its key in the Compose file. Replace each such key with the service's full name.
@@ -288,17 +285,17 @@ fn list(context: &mut CommandContext, stack: &str, args: &PsArgs) -> Result<(), 
     read::tasks_except(context, task_filter, &task_list_args, &hidden_tasks)?;
 
     if is_for_people {
-        tell_of_stopped(&services);
+        tell_of_stopped(&context.ui, &services);
     }
     Ok(())
 }
 
 /// Tells the user which of `services` are stopped, if any are.
-fn tell_of_stopped(services: &[ServiceSummary]) {
+fn tell_of_stopped(ui: &Ui, services: &[ServiceSummary]) {
     let stopped_services = services.iter().filter(|summary| STOPPED.of(&summary.service.spec.annotations.labels));
     let stopped_names: Vec<String> = stopped_services.map(name).collect();
     if !stopped_names.is_empty() {
-        tell(&format!("stopped until the next `skep up`: {}", stopped_names.join(", ")));
+        ui.note(format!("stopped until the next `skep up`: {}", stopped_names.join(", ")));
     }
 }
 
@@ -307,7 +304,7 @@ fn tell_of_stopped(services: &[ServiceSummary]) {
 fn restart(context: &mut CommandContext, stack: &str, args: &RestartArgs) -> Result<(), CommandError> {
     let RestartArgs { detach, wait, .. } = *args;
     let names: Vec<String> = select(context, stack, &args.services)?.iter().map(name).collect();
-    let _heartbeat = Heartbeat::start(wait.quiet || context.out.json, &format!("restarting {stack}"));
+    let _heartbeat = context.ui.heartbeat(wait.quiet, &format!("restarting {stack}"));
     let restarts_whole_stack = args.services.is_empty();
     if restarts_whole_stack {
         wait.check(detach)?;

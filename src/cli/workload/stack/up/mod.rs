@@ -13,7 +13,7 @@ use super::args::pull_policy;
 use skep_deploy::command::args::Common;
 use skep_deploy::command::error::CommandError;
 use skep_deploy::command::exit::Exit;
-use skep_deploy::command::output::Output;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::images::build::BuildOptions;
 use skep_deploy::options::RolloutOptions;
 use skep_deploy::prepare::{self, Prepared, UpOptions};
@@ -100,17 +100,17 @@ pub struct UpArgs {
 }
 
 /// Runs `skep up`.
-pub fn up(common: &Common, args: &UpArgs, out: Output) -> Result<Exit, CommandError> {
+pub fn up(common: &Common, args: &UpArgs, ui: &Ui) -> Result<Exit, CommandError> {
     let options = args.options();
     let Prepared { heartbeat: _heartbeat, mut context, mut stack, commit, images, board, remarks } =
-        prepare::for_up(common, out, args.files(), &options)?;
+        prepare::for_up(common, ui, args.files(), &options)?;
     let mut view = UpView::new(args, &stack.name, board, remarks);
     let deploy_result = rollout::deploy(&mut context, &mut stack, &options.rollout, commit, &mut view);
     let awaited_dump = view.awaits_dump;
     // The view is finished after a failed deploy too, because it holds back output that may explain the failure.
     view.finish(&mut context, &mut stack, &images.rows, &deploy_result)?;
     deploy_result?;
-    images.finish();
+    images.finish(ui);
     if awaited_dump && !args.dry_run {
         unloaded::check_loaded(&mut context, &stack.name)?;
     }

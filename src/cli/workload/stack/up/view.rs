@@ -13,11 +13,10 @@ use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::CommandError;
-use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::output::{tell, warn};
 use skep_deploy::command::outside;
 use skep_deploy::command::progress::Board;
+use skep_deploy::command::ui::Ui;
 use skep_deploy::mounts;
 use skep_deploy::observer::Observer;
 use skep_deploy::stack::{Action, Change, DeployPlan, MountRow, Stack, Step, Warnings, stack_labels};
@@ -71,9 +70,8 @@ impl<'a> UpView<'a> {
         deployed: &Result<Option<u64>, CommandError>,
     ) -> Result<(), Failure> {
         if deployed.is_err() {
-            self.print_withheld(context.out.json);
+            self.print_withheld(&context.ui);
         }
-        let json = context.out.json;
         let mut routes = Vec::new();
         if let Ok(revision) = deployed
             && !self.args.dry_run
@@ -82,20 +80,16 @@ impl<'a> UpView<'a> {
             routes = self.announce_addresses(context, stack);
         }
 
-        if json {
-            let urls: Vec<_> = routes.iter().map(|route| &route.url).collect();
-            context.out.document(&json!({
-                "stack": self.stack,
-                "revision": deployed.as_ref().ok(),
-                "rollback_to": self.rollback_to,
-                "images": images,
-                "steps": self.steps,
-                "urls": urls,
-            }))?;
-        } else if self.args.dry_run && !self.mounts.is_empty() {
-            context.out.text(&format!("\n{}", mounts::table(&self.mounts)))?;
-        }
-        context.out.flush().map(drop)
+        let urls: Vec<_> = routes.iter().map(|route| &route.url).collect();
+        let document = json!({
+            "stack": self.stack,
+            "revision": deployed.as_ref().ok(),
+            "rollback_to": self.rollback_to,
+            "images": images,
+            "steps": self.steps,
+            "urls": urls,
+        });
+        context.ui.report(&document, mounts::after_steps(&self.mounts, self.args.dry_run))
     }
 
     /// Returns the headline of a deploy that has succeeded, such as `shop is deployed (revision 3)`.
@@ -114,11 +108,11 @@ impl<'a> UpView<'a> {
 
     /// Prints the published ports and the URLs of the stack, and returns its routes.
     fn announce_addresses(&self, context: &mut CommandContext, stack: &mut Stack) -> Vec<RouteStatus> {
-        let is_quiet = self.args.quiet || context.out.json;
+        let is_quiet = !context.ui.shows_progress(self.args.quiet);
         if !is_quiet {
             for spec in stack.specs_mut() {
                 if let Some(line) = ports::describe(context, spec) {
-                    tell(&clean(&line));
+                    context.ui.note(&line);
                 }
             }
         }
@@ -128,15 +122,15 @@ impl<'a> UpView<'a> {
         let filter = Filter { labels: stack_labels(Some(&self.stack)), ..Filter::default() };
         let routes = sites::announce(context, &filter, self.may_change_routes, is_quiet);
         if let Some(unreached) = outside::call_entry_node(context, &filter) {
-            unreached.warn(context.out.json);
+            unreached.warn(&context.ui);
         }
         routes
     }
 
     /// Prints the harmless warnings. They are held back to keep the output short when a deploy changes nothing.
-    fn print_withheld(&mut self, json: bool) {
+    fn print_withheld(&mut self, ui: &Ui) {
         for remark in self.remarks.drain(..) {
-            warn(json, &remark);
+            ui.warn(&remark);
         }
     }
 
@@ -170,8 +164,8 @@ impl Observer for UpView<'_> {
         self.mounts.clone_from(&plan.storage.rows);
         self.has_changes = plan.steps.iter().any(|step| step.action() != Action::Keep);
         // A deploy that changes nothing keeps its output short. Any other prints what was held back so far.
-        if self.has_changes || self.args.dry_run || self.args.verbose || context.out.json {
-            self.print_withheld(context.out.json);
+        if self.has_changes || self.args.dry_run || context.ui.pick(true, self.args.verbose) {
+            self.print_withheld(&context.ui);
         }
         if self.has_changes && !self.args.dry_run {
             self.begin();
@@ -193,11 +187,10 @@ impl Observer for UpView<'_> {
             self.board.borrow_mut().clear();
         }
 
-        if context.out.json || !self.prints_line_for(step) {
+        if !self.prints_line_for(step) {
             return Ok(());
         }
-        context.out.line(&clean(&step_line(step)))?;
-        context.out.flush().map(drop)
+        context.ui.print(step_line(step))
     }
 
     fn board(&self) -> Option<Rc<RefCell<Board>>> {

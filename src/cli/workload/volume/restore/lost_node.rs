@@ -16,6 +16,7 @@ use skep_base::types::workload::volumes::paths::quoted;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
+use skep_deploy::command::ui::Text;
 
 pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<(), Failure> {
     if let Some(Moment::Id(_)) = args.at {
@@ -90,14 +91,8 @@ pub fn run(session: &mut Session<'_>, node: &str, args: &RestoreArgs) -> Result<
         return Err(cannot("restore volume", name)(failure));
     }
     conclude(session, &groups, &services, args)?;
-    let out = &mut session.context.out;
-    if out.json {
-        return out.document(&groups.iter().map(Group::document).collect()).map(drop);
-    }
-    for (name, _) in groups.iter().flat_map(Group::copies) {
-        out.line(name)?;
-    }
-    Ok(())
+    let names = groups.iter().flat_map(Group::copies).map(|(name, _)| name);
+    session.context.ui.report(&groups.iter().map(Group::document).collect(), Text::of(names))
 }
 
 /// Returns the names of the claims on a node that is down or was removed. Claims on running nodes are left out, because

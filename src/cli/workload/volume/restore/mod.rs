@@ -39,7 +39,7 @@ use skep_deploy::command::backup_jobs::failure_on;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::error::cannot;
 use skep_deploy::command::exit::Failure;
-use skep_deploy::command::question;
+use skep_deploy::command::ui::Text;
 use skep_manager::backup::not_enabled;
 
 #[derive(Clone, Debug, Args)]
@@ -551,13 +551,13 @@ fn confirm(
     }
     session.clear();
     if let Some(refusal) = refusal {
-        return question::ask_person(&lines.join("\n"), session.context.out.json, refusal);
+        return session.context.ui.confirm_at_terminal(Text::of(lines), refusal);
     }
     if !is_confirmed && !is_asked {
         return Err(Failure::refused(Code::FailedPrecondition, "there is no terminal to ask on; nothing was changed")
             .with_hint("add --yes"));
     }
-    question::ask(&lines.join("\n"), is_confirmed, session.context.out.json, stdin().lock())
+    session.context.ui.confirm(Text::of(lines), is_confirmed)
 }
 
 /// Checks that `new`, the value of `--as`, is a valid volume name and is not in use. A node that does not answer is

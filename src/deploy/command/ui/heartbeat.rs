@@ -3,113 +3,73 @@
 //! A terminal gets one line with the time, which the next output erases. A log gets a line for each 30 s of silence.
 //! The time counts from the start of the command.
 //!
-//! Invariant: while a [`Heartbeat`] exists, all output goes through [`print()`], [`redraw`] or [`make_way`]. Anything else could
-//! land in the middle of the thread's line.
+//! Invariant: while a [`Heartbeat`] exists, all output goes through the [`Ui`]. Anything else could land in the middle of
+//! the thread's line.
 
-use std::io::{IsTerminal as _, Write as _, stderr};
-use std::sync::Mutex;
 use std::time::Duration;
 
-use super::escape::clean;
-use skep_base::sys::mutex::lock;
+use super::Ui;
+use crate::command::escape::clean;
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
 
 /// The thread runs until this is dropped. A command has at most one.
-pub struct Heartbeat(());
+pub struct Heartbeat(Ui);
 
-impl Heartbeat {
-    /// Returns `None` for a command that shows no progress.
-    pub fn start(is_quiet: bool, activity: &str) -> Option<Self> {
-        if is_quiet {
+/// The thread says nothing until this is dropped, because a person may be typing.
+pub struct Pause(Ui);
+
+impl Ui {
+    /// Starts the heartbeat, unless the command shows no progress.
+    pub fn heartbeat(&self, is_quiet: bool, activity: &str) -> Option<Heartbeat> {
+        if !self.shows_progress(is_quiet) {
             return None;
         }
-        *lock(&SILENCE) = Some(Silence::new(monotonic(), can_redraw(), activity));
+        self.streams().silence = Some(Silence::new(monotonic(), self.can_redraw(), activity));
+        let ui = self.clone();
         // Without the thread, the command only says less.
-        let _ = thread::spawn("heartbeat", run);
-        Some(Self(()))
+        let _ = thread::spawn("heartbeat", move || run(&ui));
+        Some(Heartbeat(self.clone()))
+    }
+
+    /// Notes what the command does from now on. It is shown only after a silence.
+    pub fn set_activity(&self, activity: &str) {
+        if let Some(silence) = &mut self.streams().silence {
+            activity.clone_into(&mut silence.activity);
+        }
+    }
+
+    pub fn pause(&self) -> Pause {
+        let mut streams = self.streams();
+        streams.erase_heartbeat();
+        if let Some(silence) = &mut streams.silence {
+            silence.is_paused = true;
+        }
+        Pause(self.clone())
     }
 }
 
 impl Drop for Heartbeat {
     fn drop(&mut self) {
-        if let Some(mut silence) = lock(&SILENCE).take() {
-            write(silence.close_line());
-        }
-    }
-}
-
-/// The thread says nothing until this is dropped, because a person may be typing.
-pub struct Pause(());
-
-impl Pause {
-    pub fn begin() -> Self {
-        if let Some(silence) = lock(&SILENCE).as_mut() {
-            write(silence.close_line());
-            silence.is_paused = true;
-        }
-        Self(())
+        let mut streams = self.0.streams();
+        streams.erase_heartbeat();
+        streams.silence = None;
     }
 }
 
 impl Drop for Pause {
     fn drop(&mut self) {
-        if let Some(silence) = lock(&SILENCE).as_mut() {
+        if let Some(silence) = &mut self.0.streams().silence {
             silence.is_paused = false;
             silence.end(monotonic());
         }
     }
 }
 
-/// Notes what the command does from now on. It is shown only after a silence.
-pub fn set_activity(activity: &str) {
-    if let Some(silence) = lock(&SILENCE).as_mut() {
-        activity.clone_into(&mut silence.activity);
-    }
-}
-
-/// Writes to standard error, and ends the silence.
-pub fn print(text: &str) {
-    let mut guard = lock(&SILENCE);
-    if let Some(silence) = guard.as_mut() {
-        write(silence.close_line());
-        silence.end(monotonic());
-        text.clone_into(&mut silence.last_text);
-    }
-    write(text);
-}
-
-/// Prints a frame of a terminal. The same frame again would show nothing new, so it does not end the silence.
-pub fn redraw(frame: &str) {
-    let is_shown = lock(&SILENCE).as_ref().is_some_and(|silence| silence.last_text == frame);
-    if !is_shown {
-        print(frame);
-    }
-}
-
-/// Runs `output` at the start of a line. The silence goes on, because the reader of standard error may see nothing of it.
-pub fn make_way<T>(output: impl FnOnce() -> T) -> T {
-    let mut guard = lock(&SILENCE);
-    match guard.as_mut() {
-        Some(silence) => {
-            write(silence.close_line());
-            silence.last_text.clear();
-        }
-        None => drop(guard),
-    }
-    output()
-}
-
-/// Returns whether standard error is a terminal that can move its cursor.
-pub fn can_redraw() -> bool {
-    stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
-}
-
 /// The time since the command's last output, and what the thread has written in it.
-struct Silence {
+pub(super) struct Silence {
     is_terminal: bool,
     activity: String,
-    last_text: String,
     command_began: Instant,
     next_beat: Instant,
     /// The thread's line is on the terminal.
@@ -122,7 +82,6 @@ impl Silence {
         Self {
             is_terminal,
             activity: activity.to_owned(),
-            last_text: String::new(),
             command_began: now,
             next_beat: now + longest_silence(is_terminal),
             is_line_open: false,
@@ -130,7 +89,7 @@ impl Silence {
         }
     }
 
-    fn end(&mut self, now: Instant) {
+    pub(super) fn end(&mut self, now: Instant) {
         self.next_beat = now + longest_silence(self.is_terminal);
     }
 
@@ -152,7 +111,7 @@ impl Silence {
     }
 
     /// Returns what brings the cursor to the start of an empty line.
-    fn close_line(&mut self) -> &'static str {
+    pub(super) fn close_line(&mut self) -> &'static str {
         if std::mem::take(&mut self.is_line_open) { "\r\x1b[K" } else { "" }
     }
 }
@@ -161,24 +120,16 @@ const fn longest_silence(is_terminal: bool) -> Duration {
     if is_terminal { Duration::from_millis(1500) } else { Duration::from_secs(30) }
 }
 
-fn run() {
+fn run(ui: &Ui) {
     loop {
         std::thread::sleep(TICK);
-        let mut guard = lock(&SILENCE);
-        let Some(silence) = guard.as_mut() else { return };
+        let mut streams = ui.streams();
+        let Some(silence) = &mut streams.silence else { return };
         if let Some(text) = silence.beat(monotonic()) {
-            write(&text);
+            streams.write_stderr(text.as_bytes());
         }
     }
 }
-
-fn write(text: &str) {
-    // Nobody may be left to read it.
-    let _ = stderr().write_all(text.as_bytes());
-}
-
-/// A process has one standard error, which all parts of its command share.
-static SILENCE: Mutex<Option<Silence>> = Mutex::new(None);
 
 const TICK: Duration = Duration::from_millis(100);
 
