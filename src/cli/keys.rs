@@ -16,6 +16,7 @@ use skep_base::types::Code;
 use skep_base::types::api::Filter;
 use skep_base::types::object::Annotations;
 use skep_deploy::command::args::Common;
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::remote;
@@ -44,7 +45,7 @@ fn replace_keys(ui: &Ui, Cli { common, command }: &mut Cli) -> Result<(), Failur
         return Ok(());
     }
     // Events can be read without a leader.
-    let is_stale = common.stale || matches!(command, Command::Events(_));
+    let freshness = if matches!(command, Command::Events(_)) { Freshness::Stale } else { common.freshness() };
     let mut words = service_words(command);
     if words.is_empty() {
         return Ok(());
@@ -63,7 +64,7 @@ fn replace_keys(ui: &Ui, Cli { common, command }: &mut Cli) -> Result<(), Failur
         }
         *common = remote::with_context_of_file(common, context_of_file)?;
     }
-    let mut context = connect(ui, common, is_stale)?;
+    let mut context = connect(ui, common, freshness)?;
     let services = list(&mut context)?;
     let stack = located.stack_name(&mut context);
     words.retain(|word| keys.contains(service_of(word)) && !is_name(&services, word));
@@ -80,7 +81,7 @@ fn resolve_in(ui: &Ui, flags: &ProjectArgs, common: &mut Common, command: &mut C
         *common = remote::with_context_of_file(common, located.destination.context.as_deref())?;
         stack = located.name;
     }
-    let mut services = list(&mut connect(ui, common, common.stale)?)?;
+    let mut services = list(&mut connect(ui, common, common.freshness())?)?;
     services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&stack));
     for word in service_words(command).into_iter().filter(|word| !is_name(&services, word)) {
         *word = format!("{stack}_{word}");
@@ -106,7 +107,8 @@ fn keys_among(ui: &Ui, words: &[&mut String], located: &LocatedProject, common: 
         return candidates.filter(|key| project.declares_service(key)).collect();
     }
     let of_project = remote::with_context_of_file(common, located.destination.context.as_deref());
-    let mut services = of_project.and_then(|common| list(&mut connect(ui, &common, true)?)).unwrap_or_default();
+    let mut services =
+        of_project.and_then(|common| list(&mut connect(ui, &common, Freshness::Stale)?)).unwrap_or_default();
     services.retain(|service| service.labels.get(NAMESPACE_LABEL) == Some(&located.name));
     let is_deployed = |key: &String| is_name(&services, &format!("{}_{key}", located.name));
     candidates.filter(|key| is_deployed(key) || located.destination.service_keys.contains(key)).collect()
@@ -202,13 +204,13 @@ fn is_name(services: &[Annotations], word: &str) -> bool {
 
 /// Lists the services without a long wait, for a caller that can do without them.
 fn look_up(ui: &Ui, common: &Common) -> Result<Vec<Annotations>, Failure> {
-    list(&mut connect(ui, &Common { timeout: common.timeout.min(PATIENCE), ..common.clone() }, true)?)
+    list(&mut connect(ui, &Common { timeout: common.timeout.min(PATIENCE), ..common.clone() }, Freshness::Stale)?)
 }
 
 /// Connects without the warning about stale reads, which the command itself gives.
-fn connect(ui: &Ui, common: &Common, is_stale: bool) -> Result<CommandContext, Failure> {
+fn connect(ui: &Ui, common: &Common, freshness: Freshness) -> Result<CommandContext, Failure> {
     let mut context = CommandContext::open(&Common { stale: false, works_alone: false, ..common.clone() }, ui)?;
-    context.stale = is_stale || (common.works_alone && context.lone_node().is_some());
+    context.stale = freshness.is_stale() || (common.works_alone && context.lone_node().is_some());
     Ok(context)
 }
 

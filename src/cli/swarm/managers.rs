@@ -7,18 +7,19 @@ use std::time::Duration;
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Kind, MembershipState};
 use skep_base::types::{Object, Role};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::ui::Ui;
 use skep_manager::control::even_managers;
 
 /// Counts the nodes that are managers or about to become one, before a change. Needs no leader.
 pub fn before_change(context: &mut CommandContext) -> Option<usize> {
-    count(context, true)
+    count(context, Freshness::Stale)
 }
 
 /// Counts them after a change, which need not have taken effect yet.
 pub fn after_change(context: &mut CommandContext) -> Option<usize> {
-    count(context, false)
+    count(context, Freshness::Current)
 }
 
 /// Prints a hint if a change has made the number of managers even.
@@ -39,7 +40,7 @@ pub fn tell_before_join(context: &mut CommandContext) {
     }
 }
 
-fn count(context: &mut CommandContext, is_stale: bool) -> Option<usize> {
+fn count(context: &mut CommandContext, freshness: Freshness) -> Option<usize> {
     // Only a hint needs the count.
     if !context.ui.shows_progress(false) {
         return None;
@@ -51,7 +52,8 @@ fn count(context: &mut CommandContext, is_stale: bool) -> Option<usize> {
         _ => false,
     };
     let timeout = context.timeout.min(PATIENCE);
-    let nodes = context.client.list_as(Kind::Node, &Filter::default(), is_stale, timeout, is_manager).ok()?;
+    let nodes =
+        context.client.list_as(Kind::Node, &Filter::default(), freshness.is_stale(), timeout, is_manager).ok()?;
     Some(nodes.into_iter().filter(|is_manager| *is_manager).count())
 }
 

@@ -8,6 +8,7 @@ use skep_base::sys::entropy::OsEntropy;
 use skep_base::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Code, Revision};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::args::WriteArgs;
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Ended, Exit, Failure};
@@ -96,7 +97,7 @@ pub fn perhaps(failure: Failure, args: &WriteArgs, key: &Sensitive, unless: &str
 
 /// Prints the unlock key that is in force.
 pub fn show(context: &mut CommandContext) -> Ended {
-    let (key, version) = current(context, context.stale)
+    let (key, version) = current(context, context.freshness())
         .map_err(|failure| failure.while_attempting(|| "cannot show the unlock key".to_owned()))?;
     let Some(key) = key else {
         return Err(Failure::refused(Code::FailedPrecondition, "autolock is off: there is no unlock key")
@@ -110,7 +111,7 @@ pub fn show(context: &mut CommandContext) -> Ended {
 /// What to say before managers stop to lock, or lock with another key, if they do lock: one that is down keeps its keys sealed
 /// until it has started again.
 pub fn parting(context: &mut CommandContext) -> Result<Option<String>, Failure> {
-    let (key, _) = current(context, false)?;
+    let (key, _) = current(context, Freshness::Current)?;
     Ok(key.map(|key| {
         format!(
             "the current unlock key is {}; no manager can show it after this change, and managers that are down \
@@ -120,8 +121,8 @@ pub fn parting(context: &mut CommandContext) -> Result<Option<String>, Failure> 
     }))
 }
 
-pub fn current(context: &mut CommandContext, stale: bool) -> Result<(Option<UnlockKey>, Revision), Failure> {
-    let answer = context.client.query(QueryKind::UnlockKey, stale, context.timeout)?;
+pub fn current(context: &mut CommandContext, freshness: Freshness) -> Result<(Option<UnlockKey>, Revision), Failure> {
+    let answer = context.client.query(QueryKind::UnlockKey, freshness.is_stale(), context.timeout)?;
     let Answer::UnlockKey { key, version } = answer else { return Err(unexpected()) };
     let key = key.map(|key| UnlockKey::from_bytes(&key.0).ok_or_else(unexpected)).transpose()?;
     Ok((key, version))
@@ -148,7 +149,7 @@ mod tests {
         let mut context = CommandContext::open(&cli.common, &Ui::new(Form::Text)).unwrap();
         assert_eq!(parting(&mut context).unwrap(), None);
         cluster::connected(&mut context, lock).unwrap();
-        let key = current(&mut context, false).unwrap().0.unwrap();
+        let key = current(&mut context, Freshness::Current).unwrap().0.unwrap();
         let said = parting(&mut context).unwrap().unwrap();
         assert!(said.contains(key.to_text().as_str()) && said.contains("until all managers have restarted"), "{said}");
         node.stop(std::time::Duration::from_secs(5));

@@ -18,6 +18,7 @@ use skep_base::http::{ChunkedWriter, Headers, Query};
 use skep_base::types::access::Principal;
 use skep_base::types::api::{Answer, Filter, QueryKind, ReportedState, StatusReport};
 use skep_base::types::{Kind, Object, Revision};
+use skep_deploy::command::args::Freshness;
 use skep_transport::client::Client;
 use skep_worker::container::ContainerView;
 use skep_worker::docker::ExecutorView;
@@ -97,15 +98,15 @@ impl Call<'_> {
         }
     }
 
-    pub fn inspect(&mut self, kind: Kind, reference: &str, stale: bool) -> Result<Object> {
-        match self.manager()?.query(QueryKind::Inspect(kind, reference.to_owned()), stale, TIMEOUT)? {
+    pub fn inspect(&mut self, kind: Kind, reference: &str, freshness: Freshness) -> Result<Object> {
+        match self.manager()?.query(QueryKind::Inspect(kind, reference.to_owned()), freshness.is_stale(), TIMEOUT)? {
             Answer::Object(object) => Ok(*object),
             _ => Err(ApiError::unexpected()),
         }
     }
 
-    pub fn list(&mut self, kind: Kind, filter: &Filter, stale: bool) -> Result<Vec<Object>> {
-        Ok(self.manager()?.list(kind, filter, stale, TIMEOUT)?)
+    pub fn list(&mut self, kind: Kind, filter: &Filter, freshness: Freshness) -> Result<Vec<Object>> {
+        Ok(self.manager()?.list(kind, filter, freshness.is_stale(), TIMEOUT)?)
     }
 
     pub fn json<T: FromJson>(&self) -> Result<T> {

@@ -13,6 +13,7 @@ use skep_base::types::workload::backup::status::BackupStatus;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, EntryReport};
 use skep_base::types::workload::https::status::{Problem, Scope};
 use skep_base::types::workload::https::{HTTP_PORT, HTTPS_PORT};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::placement;
 use skep_manager::https::judge;
 use skep_manager::notify::judgement;
@@ -136,10 +137,10 @@ impl PlacementFacts {
         let services = client.services(&Filter::default(), true, timeout).unwrap_or_default();
         let waiting = services.iter().filter(|summary| placement::awaits_containers(summary));
         let waiting: Vec<String> = waiting.map(|summary| summary.service.spec.annotations.name.clone()).collect();
-        if !waiting.is_empty() && placement::lacks_runtime(&mut client, true, timeout) {
+        if !waiting.is_empty() && placement::lacks_runtime(&mut client, Freshness::Stale, timeout) {
             facts.without_runtime = waiting;
         }
-        facts.on_one_node = placement::on_one_node(&mut client, &services, true, timeout);
+        facts.on_one_node = placement::on_one_node(&mut client, &services, Freshness::Stale, timeout);
         facts
     }
 }

@@ -70,9 +70,30 @@ pub struct Common {
 }
 
 impl Common {
+    /// Returns how recent the user wants reads to be.
+    pub const fn freshness(&self) -> Freshness {
+        if self.stale { Freshness::Stale } else { Freshness::Current }
+    }
+
     /// Returns the form in which the command prints its results.
     pub const fn form(&self) -> Form {
         if self.json { Form::Json } else { Form::Text }
+    }
+}
+
+/// Says how recent the answer to a read must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// The answer has every change that was committed before the read. That needs a leader.
+    Current,
+    /// The manager answers from its own state, which may be out of date.
+    Stale,
+}
+
+impl Freshness {
+    /// Returns the choice as the calls of the client take it.
+    pub const fn is_stale(self) -> bool {
+        matches!(self, Self::Stale)
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::args::{Common, WriteArgs};
+use super::args::{Common, Freshness, WriteArgs};
 use super::exit::Failure;
 use super::firewall::LocalFirewall;
 use super::remote;
@@ -37,6 +37,11 @@ pub struct CommandContext {
 }
 
 impl CommandContext {
+    /// Returns how recent the command's reads must be from now on.
+    pub const fn freshness(&self) -> Freshness {
+        if self.stale { Freshness::Stale } else { Freshness::Current }
+    }
+
     /// Sends the reads that `ask` makes without waiting for them, as [`Client::ahead`] does.
     pub fn ahead(&mut self, ask: impl FnOnce(&mut Self)) {
         let was_ahead = self.client.set_ahead(true);

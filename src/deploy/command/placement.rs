@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::args::Freshness;
 use skep_base::types::api::Filter;
 use skep_base::types::object::{Kind, Object, TaskState};
 use skep_base::types::workload::facts::ExecutorState;
@@ -18,23 +19,33 @@ pub fn awaits_containers(summary: &ServiceSummary) -> bool {
 }
 
 /// Whether no node of the swarm runs containers. False if the nodes cannot be read.
-pub fn lacks_runtime(client: &mut Client, stale: bool, timeout: Duration) -> bool {
+pub fn lacks_runtime(client: &mut Client, freshness: Freshness, timeout: Duration) -> bool {
     let lacks = |object| matches!(object, Object::Node(node) if node.description.executor(DOCKER_EXECUTOR) == ExecutorState::Missing);
-    let nodes = client.list_as(Kind::Node, &Filter::default(), stale, timeout, lacks).unwrap_or_default();
+    let nodes =
+        client.list_as(Kind::Node, &Filter::default(), freshness.is_stale(), timeout, lacks).unwrap_or_default();
     !nodes.is_empty() && nodes.into_iter().all(|lacks| lacks)
 }
 
 /// Returns the names of the services whose replicas all run on one node, although `skep service rebalance` would move some.
-pub fn on_one_node(client: &mut Client, services: &[ServiceSummary], stale: bool, timeout: Duration) -> Vec<String> {
+pub fn on_one_node(
+    client: &mut Client,
+    services: &[ServiceSummary],
+    freshness: Freshness,
+    timeout: Duration,
+) -> Vec<String> {
     let mut names = Vec::new();
     let candidates = services.iter().filter(|summary| (2..=MAX_REPLICAS).contains(&summary.running));
     for summary in candidates.take(MAX_SERVICES) {
         let id = summary.service.id.to_string();
         let filter = TaskFilter::of_service(id.as_str()).with_states(vec![TaskState::Running]);
         // A manager that does not answer would cost the timeout for each service.
-        let Ok(nodes) = client.tasks_as(&filter, stale, timeout, |running| running.task.node_id) else { break };
+        let Ok(nodes) = client.tasks_as(&filter, freshness.is_stale(), timeout, |running| running.task.node_id) else {
+            break;
+        };
         let nodes: BTreeSet<_> = nodes.into_iter().collect();
-        if nodes.len() == 1 && client.plan_rebalance(&id, stale, timeout).is_ok_and(|moves| !moves.is_empty()) {
+        if nodes.len() == 1
+            && client.plan_rebalance(&id, freshness.is_stale(), timeout).is_ok_and(|moves| !moves.is_empty())
+        {
             names.push(summary.service.spec.annotations.name.clone());
         }
     }

@@ -31,6 +31,7 @@ use skep_base::types::workload::node_list;
 use skep_daemon::setup::options::Flags;
 use skep_daemon::setup::registries::RegistrySettings;
 use skep_daemon::setup::{VERSION, is_newer, paths};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::args::{RoleArg, WriteArgs};
 use skep_deploy::command::backup_jobs::{SHARE_DIRECTORY, local_directory};
 use skep_deploy::command::context::{CommandContext, SHARED_SOCKET, SYSTEM_DATA_DIR, unexpected};
@@ -424,7 +425,7 @@ fn conclude(context: &mut CommandContext, args: &AddArgs, earlier: &[Node]) -> R
     let patience = if context.is_limited { context.timeout } else { paths::PATIENCE };
     paths::test_all(&mut context.client, &joined, patience, &context.ui)?;
     let services = context.client.services(&Filter::default(), false, context.timeout).unwrap_or_default();
-    for service in placement::on_one_node(&mut context.client, &services, false, context.timeout) {
+    for service in placement::on_one_node(&mut context.client, &services, Freshness::Current, context.timeout) {
         let (text, remedy) = placement::rebalance_advice(&service);
         context.ui.warn(&format!("{text}; {remedy}"));
     }

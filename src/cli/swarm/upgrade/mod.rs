@@ -41,6 +41,7 @@ use super::unlock;
 use skep_base::types::Code;
 use skep_daemon::setup::BACKUP_DIR;
 use skep_deploy::command::args::Common;
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::context::{CommandContext, SYSTEM_DATA_DIR};
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::several::refuse;
@@ -131,7 +132,7 @@ fn check_and_run(context: &mut CommandContext, args: &UpgradeArgs) -> Ended {
         return conclude(context, &report, &format!("nothing to upgrade; the swarm has feature level {level}"));
     }
 
-    let key = unlock::current(context, false)?.0.map(|key| key.to_text());
+    let key = unlock::current(context, Freshness::Current)?.0.map(|key| key.to_text());
     let key = key.as_ref().map(|text| text.as_str());
     let backup = save_backup(context, &backup_dir, &swarm, &version, key)
         .map_err(|failure| failure.while_attempting(|| format!("cannot save a backup in {}", backup_dir.display())))?;

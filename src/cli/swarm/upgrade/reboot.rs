@@ -18,6 +18,7 @@ use crate::swarm::baseline::{Baseline, Services, Settling};
 use crate::swarm::unlock;
 use skep_base::types::NodeId;
 use skep_base::types::api::ReportedState;
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::pinned;
@@ -55,7 +56,7 @@ fn check_and_run(context: &mut CommandContext, args: &RebootArgs) -> Ended {
         }
     };
     let has_manager = plan.steps.iter().any(|step| step.member.seat != Seat::Worker);
-    let key = if has_manager { unlock::current(context, false)?.0.map(|key| key.to_text()) } else { None };
+    let key = if has_manager { unlock::current(context, Freshness::Current)?.0.map(|key| key.to_text()) } else { None };
     let key = key.as_ref().map(|text| text.as_str());
     if key.is_some() && plan.steps.iter().any(|step| step.is_last && step.member.seat != Seat::Worker) {
         plan.warnings.push("this machine will be locked after its reboot; run `skep unlock` on it then".to_owned());

@@ -13,6 +13,7 @@ use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
 use skep_base::types::workload::https::{HttpsSettings, mounted, route};
 use skep_base::types::{Code, Timestamp};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended};
 use skep_deploy::command::format::FormatArg;
@@ -21,6 +22,7 @@ use skep_transport::client::{Client, ClientError};
 
 /// Prints a row for each certificate, and for each order whose host has no certificate yet.
 pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> Ended {
+    let freshness = context.freshness();
     let CommandContext { client, ui, stale, timeout, .. } = context;
     let stale = *stale;
     let timeout = *timeout;
@@ -34,12 +36,12 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     let certificates: Vec<_> =
         client.records::<Certificate>("", stale, timeout)?.into_iter().map(|record| record.value).collect();
     let mut advice = BTreeMap::new();
-    for record in visible_records::<RenewalAdvice>(client, stale, timeout)? {
+    for record in visible_records::<RenewalAdvice>(client, freshness, timeout)? {
         advice.insert(record.host.clone(), record);
     }
     // The certificate of a `--wildcard` is renewed even while nothing uses it.
     let mut listed = BTreeSet::new();
-    for dns in visible_records::<DnsSettings>(client, stale, timeout)? {
+    for dns in visible_records::<DnsSettings>(client, freshness, timeout)? {
         listed.extend(dns.wildcards.iter().map(|wildcard| Certificate::managed_name(wildcard)));
     }
 
@@ -114,8 +116,12 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
 }
 
 /// Reads the records of a kind. A user who may not read that kind gets none.
-fn visible_records<R: Record>(client: &mut Client, stale: bool, timeout: Duration) -> Result<Vec<R>, ClientError> {
-    match client.records::<R>("", stale, timeout) {
+fn visible_records<R: Record>(
+    client: &mut Client,
+    freshness: Freshness,
+    timeout: Duration,
+) -> Result<Vec<R>, ClientError> {
+    match client.records::<R>("", freshness.is_stale(), timeout) {
         Ok(records) => Ok(records.into_iter().map(|record| record.value).collect()),
         Err(error) if error.status().code == Code::PermissionDenied => Ok(Vec::new()),
         Err(error) => Err(error),

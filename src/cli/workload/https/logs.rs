@@ -17,6 +17,7 @@ use skep_base::types::workload::https::entry::{AccessLine, AccessPage};
 use skep_base::types::workload::https::status::RouteStatus;
 use skep_base::types::workload::stream::{AccessQuery, MAX_ACCESS_LINES};
 use skep_base::types::{Code, NodeId, Timestamp};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::objects::SHORT_ID;
@@ -63,7 +64,7 @@ pub fn run(context: &mut CommandContext, args: &LogsArgs) -> Ended {
         routes = select(&all_routes, &args.subjects)?;
     }
     let mut cursors = LogCursors::default();
-    let mut nodes = entry_nodes(context, context.stale)?.unwrap_or_default();
+    let mut nodes = entry_nodes(context, context.freshness())?.unwrap_or_default();
     let timeout = if args.follow { FOLLOW_TIMEOUT.min(context.timeout) } else { context.timeout };
     // The first "permission denied" from a node is stored here. It ends the command, whereas other errors only warn.
     let denial = Arc::new(OnceLock::new());
@@ -119,21 +120,24 @@ pub fn run(context: &mut CommandContext, args: &LogsArgs) -> Ended {
         }
         std::thread::sleep(PAUSE.saturating_sub(monotonic().since(began)));
         // Refresh the list of entry nodes. The old list is kept while the manager cannot be reached.
-        let allows_stale = true;
-        if let Some(current_nodes) = entry_nodes(context, allows_stale)? {
+
+        if let Some(current_nodes) = entry_nodes(context, Freshness::Stale)? {
             nodes = current_nodes;
         }
     }
 }
 
 /// Returns the name of each entry node. With `stale`, it returns `None` while the manager cannot be reached.
-fn entry_nodes(context: &mut CommandContext, stale: bool) -> Result<Option<BTreeMap<NodeId, String>>, Failure> {
-    match context.client.https_status(stale, context.timeout) {
+fn entry_nodes(
+    context: &mut CommandContext,
+    freshness: Freshness,
+) -> Result<Option<BTreeMap<NodeId, String>>, Failure> {
+    match context.client.https_status(freshness.is_stale(), context.timeout) {
         Ok(status) if status.settings.is_none() => {
             Err(Failure::refused(Code::FailedPrecondition, "HTTPS is off").with_hint("see `skep https enable --help`"))
         }
         Ok(status) => Ok(Some(status.entry_nodes.into_iter().map(|node| (node.id, node.name)).collect())),
-        Err(error) if stale && is_transient(&error) => Ok(None),
+        Err(error) if freshness.is_stale() && is_transient(&error) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

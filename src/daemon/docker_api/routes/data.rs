@@ -8,16 +8,17 @@ use skep_base::types::Kind;
 use skep_base::types::api::Write;
 use skep_base::types::object::Sensitive;
 use skep_base::types::workload::wire::WorkloadWrite;
+use skep_deploy::command::args::Freshness;
 
 pub fn list(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "names", "label"])?;
-    let mut objects = call.list(kind, &filters.to_stored(), false)?;
+    let mut objects = call.list(kind, &filters.to_stored(), Freshness::Current)?;
     objects.retain(|object| filters.allows_labels("label", object.labels()));
     Ok(Reply::json(200, &objects.into_iter().filter_map(Data::new).collect::<Vec<_>>()))
 }
 
 pub fn inspect(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
-    Ok(Reply::json(200, &Data::new(call.inspect(kind, call.id, false)?)))
+    Ok(Reply::json(200, &Data::new(call.inspect(kind, call.id, Freshness::Current)?)))
 }
 
 pub fn create_secret(call: &mut Call<'_>) -> Result<Reply> {
@@ -42,7 +43,7 @@ pub fn create_config(call: &mut Call<'_>) -> Result<Reply> {
 /// Changes the labels. `docker stack deploy` sends the data again, which passes if it is the same.
 pub fn update(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
     let wanted: DataSpec = call.json()?;
-    let object = call.inspect(kind, call.id, false)?;
+    let object = call.inspect(kind, call.id, Freshness::Current)?;
     let id = object.id();
     let version = call.expect_version(object.meta().version)?;
     let current = Data::new(object).ok_or_else(ApiError::unexpected)?.spec;

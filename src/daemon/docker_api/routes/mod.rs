@@ -32,6 +32,7 @@ use skep_base::image::platform::Platform;
 use skep_base::sys::lookup;
 use skep_base::types::Kind;
 use skep_base::types::access::Permission::{self, Administer, Deploy, Operate, Read, ReadKeys, View};
+use skep_deploy::command::args::Freshness;
 use skep_transport::client::Written;
 
 /// What a request needs, and its handler. The calls that the handler makes are authorized too.
@@ -115,7 +116,7 @@ pub fn find_without_keys<'a>(method: &str, path: &'a str) -> Option<(Route, &'a 
 }
 
 fn swarm_without_tokens(call: &mut Call<'_>) -> Result<Reply> {
-    let mut swarm = Swarm::from(swarm::cluster(call, false)?);
+    let mut swarm = Swarm::from(swarm::cluster(call, Freshness::Current)?);
     swarm.join_tokens = Some(JoinTokens { worker: String::new(), manager: String::new() });
     Ok(Reply::json(200, &swarm))
 }

@@ -8,6 +8,7 @@ use crate::docker_model::swarm::TrustRoots;
 use skep_base::types::api::{Answer, Filter, MemberReport, QueryKind, Write};
 use skep_base::types::object::{self as stored, MembershipState};
 use skep_base::types::{Kind, Object, Role};
+use skep_deploy::command::args::Freshness;
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "role", "membership", "label", "node.label"])?;
@@ -15,7 +16,7 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let memberships = filters.words::<MembershipState>("membership")?;
     // `label` means the engine's labels here.
     let filter = Filter { labels: Default::default(), ..filters.to_stored() };
-    let mut nodes = matching(call, &filter, false)?;
+    let mut nodes = matching(call, &filter, Freshness::Current)?;
     nodes.retain(|node| {
         (roles.is_empty() || roles.contains(&node.spec.desired_role))
             && (memberships.is_empty() || memberships.contains(&node.spec.membership))
@@ -56,8 +57,8 @@ pub fn remove(call: &mut Call<'_>) -> Result<Reply> {
     Ok(Reply::empty(200))
 }
 
-pub fn matching(call: &mut Call<'_>, filter: &Filter, stale: bool) -> Result<Vec<stored::Node>> {
-    Ok(call.list(Kind::Node, filter, stale)?.into_iter().filter_map(as_node).collect())
+pub fn matching(call: &mut Call<'_>, filter: &Filter, freshness: Freshness) -> Result<Vec<stored::Node>> {
+    Ok(call.list(Kind::Node, filter, freshness)?.into_iter().filter_map(as_node).collect())
 }
 
 pub fn members(call: &mut Call<'_>) -> Result<Vec<MemberReport>> {
@@ -68,7 +69,7 @@ pub fn members(call: &mut Call<'_>) -> Result<Vec<MemberReport>> {
 }
 
 fn find(call: &mut Call<'_>) -> Result<stored::Node> {
-    as_node(call.inspect(Kind::Node, call.id, false)?).ok_or_else(ApiError::unexpected)
+    as_node(call.inspect(Kind::Node, call.id, Freshness::Current)?).ok_or_else(ApiError::unexpected)
 }
 
 fn as_node(object: Object) -> Option<stored::Node> {
@@ -80,7 +81,7 @@ fn as_node(object: Object) -> Option<stored::Node> {
 
 fn render(call: &mut Call<'_>, nodes: Vec<stored::Node>) -> Result<Vec<Node>> {
     let members = members(call)?;
-    let cluster = swarm::cluster(call, true)?;
+    let cluster = swarm::cluster(call, Freshness::Stale)?;
     let roots = TrustRoots::new(&cluster.root_ca);
     let nodes = nodes.into_iter().map(|node| Node::new(node, &members, &roots));
     Ok(nodes.map(|node| if call.options.is_read_only { node.read_only() } else { node }).collect())

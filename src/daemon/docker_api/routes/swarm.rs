@@ -14,6 +14,7 @@ use skep_base::types::api::{self, Answer, Autolock, NewRoot, QueryKind, UnlockRe
 use skep_base::types::object::{Cluster, Sensitive};
 use skep_base::types::workload::wire::WorkloadWrite;
 use skep_base::types::{Kind, Object, Role};
+use skep_deploy::command::args::Freshness;
 use skep_deploy::command::sealing;
 use skep_transport::client::{given_root, own_root};
 
@@ -28,7 +29,7 @@ model! {
 }
 
 pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
-    let mut swarm = Swarm::from(cluster(call, false)?);
+    let mut swarm = Swarm::from(cluster(call, Freshness::Current)?);
     swarm.join_tokens = Some(JoinTokens { worker: token(call, Role::Worker)?, manager: token(call, Role::Manager)? });
     Ok(Reply::json(200, &swarm))
 }
@@ -36,7 +37,7 @@ pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
 /// Makes a write for each group of settings that changes. If one fails, the earlier ones stay.
 pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let wanted: SwarmSpec = call.json()?;
-    let cluster = cluster(call, false)?;
+    let cluster = cluster(call, Freshness::Current)?;
     let mut version = call.expect_version(cluster.meta.version)?;
     let current = &cluster.spec;
     let warnings = wanted.check_supported(current)?;
@@ -121,9 +122,9 @@ pub fn leave(_: &mut Call<'_>) -> Result<Reply> {
     Err(ApiError::new(503, "This node stays in its swarm while skep runs. Use `skep leave`, or `skep uninstall`."))
 }
 
-pub fn cluster(call: &mut Call<'_>, stale: bool) -> Result<Cluster> {
+pub fn cluster(call: &mut Call<'_>, freshness: Freshness) -> Result<Cluster> {
     let id = call.manager()?.hello().cluster_id.to_string();
-    match call.inspect(Kind::Cluster, &id, stale)? {
+    match call.inspect(Kind::Cluster, &id, freshness)? {
         Object::Cluster(cluster) => Ok(*cluster),
         _ => Err(ApiError::unexpected()),
     }

@@ -11,6 +11,7 @@ use crate::docker_model::error::{ApiError, Result};
 use crate::docker_model::swarm::Swarm;
 use skep_base::types::api::{Filter, RaftState, ReportedState, StatusReport};
 use skep_base::types::{Kind, Object};
+use skep_deploy::command::args::Freshness;
 use skep_manager::constraint;
 use skep_worker::container::ContainerView;
 
@@ -122,7 +123,7 @@ fn add_manager_info(call: &mut Call<'_>, status: &StatusReport, info: &mut Value
     info["Nodes"] = hosts.len().into();
     info["NodeAddr"] = hosts.into_iter().flatten().next().unwrap_or_default().into();
     if !call.options.is_read_only {
-        info["Cluster"] = json!(Swarm::from(swarm::cluster(call, true)?));
+        info["Cluster"] = json!(Swarm::from(swarm::cluster(call, Freshness::Stale)?));
     }
     Ok(())
 }

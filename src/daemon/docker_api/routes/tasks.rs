@@ -11,6 +11,7 @@ use skep_base::types::api::Filter;
 use skep_base::types::object::{self as stored, NetworkAttachment, PublishMode};
 use skep_base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
 use skep_base::types::{Kind, NodeId, ObjectId};
+use skep_deploy::command::args::Freshness;
 use skep_manager::constraint;
 use skep_manager::control::redact::values;
 use skep_manager::settings::{Pinning, TaskTemplate};
@@ -125,7 +126,8 @@ fn render(call: &mut Call<'_>, tasks: Vec<stored::Task>) -> Result<Vec<Task>> {
 
 fn node_addresses(call: &mut Call<'_>, ids: BTreeSet<ObjectId>) -> Result<BTreeMap<NodeId, String>> {
     let Some(filter) = by_ids(&ids) else { return Ok(BTreeMap::new()) };
-    let nodes = nodes::matching(call, &filter, true)?.into_iter().filter(|node| ids.contains(&node.id.into()));
+    let nodes =
+        nodes::matching(call, &filter, Freshness::Stale)?.into_iter().filter(|node| ids.contains(&node.id.into()));
     Ok(nodes.filter_map(|node| Some((node.id, host_cidr(constraint::host(&node))?))).collect())
 }
 
