@@ -369,7 +369,7 @@ fn stop_for_good(client: &mut Client, timeout: Duration, id: &str) -> Result<Opt
         // A plan that has just ended may have started the service.
         return set_stopped(client, timeout, id, true);
     }
-    switch_service(client, timeout, id, true, true)
+    switch_service(client, timeout, id, true, Rewrite::Always)
 }
 
 /// Sets or removes the label `skep.stopped` of a service. Returns the revision of the write, or `None` if the label was
@@ -380,7 +380,14 @@ pub fn set_stopped(
     id: &str,
     is_stopped: bool,
 ) -> Result<Option<Revision>, ClientError> {
-    switch_service(client, timeout, id, is_stopped, false)
+    switch_service(client, timeout, id, is_stopped, Rewrite::IfChanged)
+}
+
+/// Says whether a service is written although its label is right already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rewrite {
+    Always,
+    IfChanged,
 }
 
 fn switch_service(
@@ -388,13 +395,13 @@ fn switch_service(
     timeout: Duration,
     id: &str,
     is_stopped: bool,
-    always_writes: bool,
+    rewrite: Rewrite,
 ) -> Result<Option<Revision>, ClientError> {
     let mut attempt = 1;
     loop {
         let Service { mut spec, meta, .. } = client.service(id, false, timeout)?.service;
         let labels = &mut spec.annotations.labels;
-        if STOPPED.of(labels) == is_stopped && !always_writes {
+        if STOPPED.of(labels) == is_stopped && rewrite == Rewrite::IfChanged {
             return Ok(None);
         }
         if is_stopped {

@@ -24,7 +24,10 @@ use skep_node::repair::{self, Repair};
 pub fn run(ui: &Ui, command: &WalCommand) -> Ended {
     match command {
         WalCommand::Inspect { dir, unlock } => look(ui, dir, unlock),
-        WalCommand::Repair { dir, yes, dry_run, unlock } => mend(ui, dir, *yes, *dry_run, unlock),
+        WalCommand::Repair { dir, yes, dry_run, unlock } => {
+            let mode = if *dry_run { Mode::DryRun } else { Mode::Repair { is_confirmed: *yes } };
+            mend(ui, dir, mode, unlock)
+        }
     }
 }
 
@@ -59,8 +62,14 @@ fn look(ui: &Ui, dir: &Path, args: &UnlockArgs) -> Ended {
     failure.map_or_else(|| verdict(&found), |error| Err(failed(dir, &error)))
 }
 
+#[derive(Clone, Copy)]
+enum Mode {
+    DryRun,
+    Repair { is_confirmed: bool },
+}
+
 /// `skep wal repair`.
-fn mend(ui: &Ui, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArgs) -> Ended {
+fn mend(ui: &Ui, dir: &Path, mode: Mode, args: &UnlockArgs) -> Ended {
     let unlock = key_for(ui, args, dir)?;
     let Some(repair) = Repair::plan(dir, unlock.as_ref())? else {
         let said = format!("the log in {} is not damaged: there is nothing to repair", dir.display());
@@ -69,7 +78,7 @@ fn mend(ui: &Ui, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArgs) -> End
     };
     let plan = repair.what().clone();
     let shown = shown(&plan);
-    if dry_run {
+    let Mode::Repair { is_confirmed } = mode else {
         let verdict = if plan.covered {
             "a repair would lose nothing, and this manager would stay a member"
         } else {
@@ -77,7 +86,7 @@ fn mend(ui: &Ui, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArgs) -> End
         };
         report(ui, plan_row(&plan, false), &format!("{shown}\n{verdict}\nnothing was changed"))?;
         return Ok(Exit::Damaged);
-    }
+    };
     let question = if plan.covered {
         format!("{shown}\nThe repair loses nothing, and this manager stays a member of its swarm.")
     } else {
@@ -92,7 +101,7 @@ fn mend(ui: &Ui, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArgs) -> End
              After the repair this manager cannot rejoin its swarm; its data can only be used with `skep recover`."
         )
     };
-    ui.confirm(Text::block(&question), yes)
+    ui.confirm(Text::block(&question), is_confirmed)
         .map_err(|failure| failure.while_attempting(|| format!("cannot repair the log in {}", dir.display())))?;
     repair.carry_out()?;
     let next = next(dir, plan.covered);

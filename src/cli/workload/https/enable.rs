@@ -121,18 +121,24 @@ pub fn run(context: &mut CommandContext, args: &EnableArgs) -> Ended {
     }
 
     // Wait for the entry nodes, and print their state.
-    let waits = args.detach != Some(true);
-    let status = await_nodes(context, waits, args.dns.is_given())
+    let awaited = if args.detach == Some(true) {
+        Awaited::Nothing
+    } else if args.dns.is_given() {
+        Awaited::NodesAndWildcards
+    } else {
+        Awaited::Nodes
+    };
+    let status = await_nodes(context, awaited)
         .map_err(|failure| failure.with_hint("the settings are stored; see `skep https status`"))?;
     context.ui.report(&status::document(&status, &[]), status::table(&status))?;
 
     // With `--detach`, no problem makes the command fail. Problems that do not fail the command become warnings.
     // A fault of DNS-01 fails only a command that is about DNS-01.
     let dns_blocker = if args.dns.is_given() { status.dns.as_ref().and_then(dns::blocker) } else { None };
-    let blocking_problem = if waits { blocker(&status).or(dns_blocker) } else { None };
+    let blocking_problem = if awaited == Awaited::Nothing { None } else { blocker(&status).or(dns_blocker) };
     for problem in status.all_problems() {
         // With `--detach`, problems that usually end by themselves are not shown.
-        let is_premature = !waits && is_temporary(problem);
+        let is_premature = awaited == Awaited::Nothing && is_temporary(problem);
         if Some(problem) != blocking_problem && !is_premature {
             context.ui.warn(&problem.sentence());
         }
@@ -316,9 +322,17 @@ fn given_or<T: Clone>(given: &[T], stored: Vec<T>) -> Vec<T> {
     if given.is_empty() { stored } else { given.to_vec() }
 }
 
+/// Says what `https enable` waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaited {
+    Nothing,
+    Nodes,
+    NodesAndWildcards,
+}
+
 /// Polls the HTTPS status until waiting no longer helps or the timeout has passed, and returns the last status.
 /// If `waits` is false, it returns the first status at once. With `awaits_wildcards`, it also waits for their orders.
-fn await_nodes(context: &mut CommandContext, waits: bool, awaits_wildcards: bool) -> Result<HttpsStatus, Failure> {
+fn await_nodes(context: &mut CommandContext, awaited: Awaited) -> Result<HttpsStatus, Failure> {
     let began = monotonic();
     let timeout = if context.is_limited { context.timeout } else { TIMEOUT };
     let deadline = began + timeout;
@@ -332,9 +346,9 @@ fn await_nodes(context: &mut CommandContext, waits: bool, awaits_wildcards: bool
             let may_be_outdated = problem.cause == Cause::PortInUse && monotonic() < began + PORT_TIMEOUT;
             is_temporary(problem) || may_be_outdated
         });
-        let is_ordering = awaits_wildcards && status.dns.as_ref().is_some_and(dns::is_ordering);
+        let is_ordering = awaited == Awaited::NodesAndWildcards && status.dns.as_ref().is_some_and(dns::is_ordering);
         let waiting_helps = lacks_report || blocker_may_end || is_ordering;
-        if !waits || !waiting_helps || monotonic() >= deadline {
+        if awaited == Awaited::Nothing || !waiting_helps || monotonic() >= deadline {
             return Ok(status);
         }
         std::thread::sleep(POLL);

@@ -22,6 +22,7 @@ use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::rows;
 use skep_deploy::command::objects::SHORT_ID;
 use skep_deploy::command::steps::{ids, pairs};
+use skep_deploy::command::ui::Text;
 use skep_deploy::command::{parse, several};
 use skep_manager::settings;
 
@@ -96,8 +97,14 @@ fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
     if context.ui.is_brief(args.quiet) {
         return ids(context, networks.iter().map(|network| network.id));
     }
-    let is_whole = context.ui.pick(true, args.no_trunc);
-    context.ui.rows(&COLUMNS, &networks.iter().map(|it| row(it, is_encrypted(it), is_whole)).collect::<Vec<_>>())?;
+    let documents: Vec<Value> = networks.iter().map(|it| row(it, is_encrypted(it))).collect();
+    let mut rows = documents.clone();
+    if !args.no_trunc {
+        for (row, network) in rows.iter_mut().zip(&networks) {
+            row["id"] = network.id.to_string()[..SHORT_ID].into();
+        }
+    }
+    context.ui.report(&documents.into(), Text::table(&COLUMNS, &rows))?;
     DONE
 }
 
@@ -108,11 +115,10 @@ fn encrypts_all(context: &mut CommandContext) -> Result<bool, Failure> {
     Ok(listed.map_err(cannot("list", "networks"))?.iter().any(is_on))
 }
 
-fn row(network: &Network, is_encrypted: bool, is_whole: bool) -> Value {
-    let id = network.id.to_string();
+fn row(network: &Network, is_encrypted: bool) -> Value {
     let config = network.ipam.as_ref().and_then(|ipam| ipam.configs.first());
     json!({
-        "id": if is_whole { &id } else { &id[..SHORT_ID] },
+        "id": network.id.to_string(),
         "name": network.name(),
         "driver": driver(network),
         "subnet": config.map(|config| &config.subnet),

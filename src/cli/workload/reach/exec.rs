@@ -45,10 +45,10 @@ pub struct ExecArgs {
 }
 
 impl SessionArgs {
-    /// Also returns whether the command gets standard input.
-    pub(super) fn spec(&self, argv: Vec<String>) -> (ExecSpec, bool) {
-        let (has_input, has_terminal) =
-            guess(self, terminal::is_interactive() && stderr().is_terminal(), stdin().is_terminal());
+    /// Also returns what the command is attached to.
+    pub(super) fn spec(&self, argv: Vec<String>) -> (ExecSpec, Attachment) {
+        let mut attachment = guess(self, Caller::find());
+        attachment.has_terminal &= !self.no_tty;
         let inherited = |entry: &String| match entry.contains('=') {
             true => Some(entry.clone()),
             false => Some(format!("{entry}={}", String::from_utf8_lossy(std::env::var_os(entry)?.as_bytes()))),
@@ -58,9 +58,9 @@ impl SessionArgs {
             env: self.env.iter().filter_map(inherited).collect(),
             user: self.user.clone().unwrap_or_default(),
             dir: self.workdir.clone().unwrap_or_default(),
-            terminal: (has_terminal && !self.no_tty).then(terminal::size),
+            terminal: attachment.has_terminal.then(terminal::size),
         };
-        (spec, has_input)
+        (spec, attachment)
     }
 }
 
@@ -74,7 +74,7 @@ pub fn run(common: &Common, args: &ExecArgs, ui: &Ui) -> Result<u8, (Failure, u8
             Failure::usage("there is no command").with_hint("flags of `skep exec` stand before the target"),
         ));
     }
-    let (spec, has_input) = args.session.spec(argv);
+    let (spec, attachment) = args.session.spec(argv);
     let mut context = CommandContext::open(common, ui).map_err(failed)?;
     let target = Target::find(&mut context, word).map_err(failed)?;
     let timeout = context.timeout;
@@ -82,17 +82,19 @@ pub fn run(common: &Common, args: &ExecArgs, ui: &Ui) -> Result<u8, (Failure, u8
     drop(context);
     let request = |task: &Task| dialer.reach(task, TaskAction::Exec(spec.clone()), timeout);
     let (stream, first) = start(target, request, ui).map_err(failed)?;
-    exit_code(attach(&stream, first, has_input, spec.terminal.is_some()), failed)
+    exit_code(attach(&stream, first, attachment), failed)
 }
 
 /// From the result of [`attach`].
 pub(super) fn exit_code(
-    ended: Result<Result<u8, String>, Failure>,
+    ended: Result<Ending, Failure>,
     failed: impl Fn(Failure) -> (Failure, u8),
 ) -> Result<u8, (Failure, u8)> {
     match ended.map_err(&failed)? {
-        Ok(code) => Ok(code),
-        Err(why) => Err((failed(Failure::refused(Code::FailedPrecondition, &why)).0, exit_code_of_failed_start(&why))),
+        Ending::Exited(code) => Ok(code),
+        Ending::NotStarted(why) => {
+            Err((failed(Failure::refused(Code::FailedPrecondition, &why)).0, exit_code_of_failed_start(&why)))
+        }
     }
 }
 
@@ -116,24 +118,56 @@ fn start(
     }
 }
 
-/// Whether the command gets standard input, and a terminal. A flag that is given as true turns the guessing off, as Docker's
-/// users expect of `-t` alone.
-fn guess(args: &SessionArgs, is_interactive: bool, input_is_terminal: bool) -> (bool, bool) {
-    if args.interactive == Some(true) || args.tty == Some(true) {
-        return (args.interactive == Some(true), args.tty == Some(true));
-    }
-    // A pager behind a pipe reads the same terminal, and must get its keys.
-    let has_input = args.interactive.is_none() && (is_interactive || !input_is_terminal);
-    (has_input, args.tty.is_none() && is_interactive && has_input)
-}
-
-/// The inner error says why the program did not start.
-pub(super) fn attach(
-    stream: &Stream,
-    mut message: Message,
+/// Says whether a command gets standard input, and a terminal.
+#[derive(Clone, Copy)]
+pub(super) struct Attachment {
     has_input: bool,
     has_terminal: bool,
-) -> Result<Result<u8, String>, Failure> {
+}
+
+/// Says where the streams of this process lead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    /// A person types into it, and reads its output.
+    Person,
+    /// Its input is a terminal, but its output goes elsewhere, or it runs in the background.
+    Pipeline,
+    /// Its input is no terminal.
+    Script,
+}
+
+impl Caller {
+    fn find() -> Self {
+        if terminal::is_interactive() && stderr().is_terminal() {
+            Self::Person
+        } else if stdin().is_terminal() {
+            Self::Pipeline
+        } else {
+            Self::Script
+        }
+    }
+}
+
+/// A flag that is given as true turns the guessing off, as Docker's users expect of `-t` alone.
+fn guess(args: &SessionArgs, caller: Caller) -> Attachment {
+    if args.interactive == Some(true) || args.tty == Some(true) {
+        return Attachment { has_input: args.interactive == Some(true), has_terminal: args.tty == Some(true) };
+    }
+    // A pager behind a pipe reads the same terminal, and must get its keys.
+    let has_input = args.interactive.is_none() && caller != Caller::Pipeline;
+    Attachment { has_input, has_terminal: args.tty.is_none() && caller == Caller::Person && has_input }
+}
+
+/// Says how the command of a session has ended.
+pub(super) enum Ending {
+    Exited(u8),
+    /// The program did not start, for this reason.
+    NotStarted(String),
+}
+
+/// Carries the streams of the command until it ends.
+pub(super) fn attach(stream: &Stream, mut message: Message, attachment: Attachment) -> Result<Ending, Failure> {
+    let Attachment { has_input, has_terminal } = attachment;
     let local =
         |what: &'static str| move |error: io::Error| Failure::internal(format!("cannot {what}: {}", describe(&error)));
     let out = unbuffered(stdout()).map_err(local(WRITE))?;
@@ -144,27 +178,29 @@ pub(super) fn attach(
             Message::Started { .. } => {
                 _raw_mode = if has_input && has_terminal { RawMode::enter() } else { None };
                 forward_signals(stream, has_terminal, _raw_mode.clone()).map_err(local("handle signals"))?;
-                forward_input(stream, has_input, has_terminal).map_err(local("read standard input"))?;
+                forward_input(stream, attachment).map_err(local("read standard input"))?;
                 Ok(())
             }
             Message::Data(bytes) => write_all(&out, &bytes),
             Message::Stderr(bytes) => write_all(&err, &bytes),
-            Message::NotStarted(why) => return Ok(Err(why)),
-            Message::Exited { code } => return Ok(Ok(code.try_into().unwrap_or(FAILED))),
+            Message::NotStarted(why) => return Ok(Ending::NotStarted(why)),
+            Message::Exited { code } => return Ok(Ending::Exited(code.try_into().unwrap_or(FAILED))),
             _ => return Err(unexpected().into()),
         };
         match written {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Ok(killed_by(SIGPIPE))),
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Ending::Exited(killed_by(SIGPIPE))),
             written => written.map_err(local(WRITE))?,
         }
         message = stream.receive().map_err(of_manager)?;
     }
 }
 
-fn forward_input(stream: &Stream, has_input: bool, has_terminal: bool) -> io::Result<()> {
+fn forward_input(stream: &Stream, attachment: Attachment) -> io::Result<()> {
     // A send that fails shows when the main thread receives.
-    if !has_input {
-        let _ = (!has_terminal).then(|| stream.send(&Message::End));
+    if !attachment.has_input {
+        if !attachment.has_terminal {
+            let _ = stream.send(&Message::End);
+        }
         return Ok(());
     }
     let stream = stream.clone();
@@ -268,9 +304,11 @@ mod tests {
         let check = |flags: &str, expected: [&str; 3]| {
             let line = Line::parse_from(format!("exec {flags} web sh -i -t --help").split_whitespace());
             assert_eq!(line.args.words, ["web", "sh", "-i", "-t", "--help"]);
-            let letters = |(input, tty)| [(input, "i"), (tty, "t")].map(|(is, it)| if is { it } else { "" }).concat();
-            let found =
-                [(true, true), (false, true), (false, false)].map(|(a, b)| letters(guess(&line.args.session, a, b)));
+            let letters = |Attachment { has_input, has_terminal }| {
+                [(has_input, "i"), (has_terminal, "t")].map(|(is, it)| if is { it } else { "" }).concat()
+            };
+            let found = [Caller::Person, Caller::Pipeline, Caller::Script]
+                .map(|caller| letters(guess(&line.args.session, caller)));
             assert_eq!(found, expected, "{flags}");
         };
         check("", ["it", "", "i"]);

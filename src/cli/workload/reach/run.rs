@@ -29,7 +29,7 @@ pub fn run(common: &Common, args: &OneOffArgs, ui: &Ui) -> Result<u8, (Failure, 
     let argv = command.strip_prefix(&["--".to_owned()]).unwrap_or(command).to_vec();
     let failed = |failure: Failure| (cannot("run a command of service", service)(failure), FAILED);
     let entrypoint = args.entrypoint.clone().map(|words| words.0);
-    let (command, has_input) = args.session.spec(argv);
+    let (command, attachment) = args.session.spec(argv);
     let mut overrides = Overrides { command, entrypoint, node: args.node.clone() };
     if let Some(key) = &args.key {
         let project = &args.session.project;
@@ -52,10 +52,10 @@ pub fn run(common: &Common, args: &OneOffArgs, ui: &Ui) -> Result<u8, (Failure, 
         None => TaskAction::Attach(overrides.command.terminal),
     };
     let dialer = lease.client.dialer();
-    let has_terminal = overrides.command.terminal.is_some();
+
     let session = || -> Result<_, Failure> {
         let stream = dialer.reach(&task, action, timeout)?;
-        exec::attach(&stream, stream.receive().map_err(of_manager)?, has_input, has_terminal)
+        exec::attach(&stream, stream.receive().map_err(of_manager)?, attachment)
     };
     exec::exit_code(lease.keep_during(session), failed)
 }
