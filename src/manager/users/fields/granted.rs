@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use super::restricted::{self, Restricted};
+use super::restricted::{self, Reason, Restricted};
 use super::{Denial, Deployer, denied, labels, stack_of};
 use skep_base::types::object::ServiceSpec;
 use skep_base::types::preview::matches_host;
@@ -17,9 +17,6 @@ use skep_base::types::workload::https::dns::wildcard_over;
 use skep_base::types::workload::https::mounted;
 use skep_base::types::workload::https::route::{self, HttpRoute};
 use skep_base::types::{Kind, ObjectId};
-
-pub(super) const OUTSIDE_GRANT: &str = "its host is a wildcard, or is not among the user's hosts";
-pub(super) const UNGRANTED_OPTION: &str = "forward-auth= and tls=front are an admin's options";
 
 /// Returns the settings in `spec` that this deployer may not write.
 pub(super) fn restricted_settings(deployer: &Deployer<'_>, spec: &ServiceSpec) -> Vec<Restricted> {
@@ -135,20 +132,20 @@ impl<'a> HostGrant<'a> {
     }
 
     /// Returns why only an admin may write a route label with this text, or `None` if the deployer may write it too.
-    fn why_restricted(&self, text: &str) -> Option<&'static str> {
-        let Ok(routes) = route::syntax::parse(text.trim()) else { return Some("it is not a valid route") };
+    fn why_restricted(&self, text: &str) -> Option<Reason> {
+        let Ok(routes) = route::syntax::parse(text.trim()) else { return Some("it is not a valid route".into()) };
         for route in &routes {
             if let Some(why) = why_not_granted(self.deployer, route) {
                 return Some(why);
             }
             if self.foreign_hosts.contains(&route.host) {
-                return Some("another stack has a route or a certificate for its host");
+                return Some("another stack has a route or a certificate for its host".into());
             }
             if wildcard_over(&route.host).is_some_and(|wildcard| self.protected_hosts.contains(&wildcard)) {
-                return Some("a protected wildcard route of another stack covers its host");
+                return Some("a protected wildcard route of another stack covers its host".into());
             }
             if let Some(why) = admins_option(self.deployer, route) {
-                return Some(why);
+                return Some(why.into());
             }
         }
         None
@@ -159,19 +156,19 @@ impl<'a> HostGrant<'a> {
 ///
 /// A grant with a login covers any login, so that a preview can follow a change of the grant. [`check_inherited`] decides
 /// which login may be written.
-fn why_not_granted(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<&'static str> {
+fn why_not_granted(deployer: &Deployer<'_>, route: &HttpRoute) -> Option<Reason> {
     let user = deployer.user;
     let patterns: Vec<_> = user.hosts.iter().filter(|pattern| matches_host(pattern, &route.host)).collect();
     if patterns.is_empty() {
-        return Some(OUTSIDE_GRANT);
+        return Some(Reason::OutsideGrant);
     }
     if !deployer.is_preview && patterns.iter().all(|pattern| user.host_options.contains_key(*pattern)) {
-        return Some("its host is granted with options, and so only for previews");
+        return Some("its host is granted with options, and so only for previews".into());
     }
     let options = if deployer.is_preview { user.options_for(&route.host) } else { None };
     let covers_login = route.login.is_none() || options.as_ref().is_some_and(|options| options.login.is_some());
     let covers_front = !route.is_behind_front || options.is_some_and(|options| options.is_behind_front);
-    if covers_login && covers_front { None } else { Some(UNGRANTED_OPTION) }
+    if covers_login && covers_front { None } else { Some(Reason::UngrantedOption) }
 }
 
 /// Returns why one of the route's options needs an admin, whatever its grant carries.

@@ -44,7 +44,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::restricted::Restricted;
+use self::restricted::{Reason, Restricted};
 use crate::{previews, records};
 use skep_base::types::object::{Annotations, Driver, NetworkSpec, Service, ServiceSpec};
 use skep_base::types::user::{User, UserRole};
@@ -409,12 +409,12 @@ impl<'a> Deployer<'a> {
             Edit::Change => format!("change {description} of {object}"),
             Edit::Remove => format!("remove {description} from {object}"),
         };
-        let hint = if *why == granted::OUTSIDE_GRANT {
+        let hint = if *why == Some(Reason::OutsideGrant) {
             format!(
                 "`skep user ls` shows them, and an admin grants another with `skep user update {} --host-add`",
                 self.name
             )
-        } else if self.is_preview && *why == granted::UNGRANTED_OPTION {
+        } else if self.is_preview && *why == Some(Reason::UngrantedOption) {
             format!(
                 "an admin gives them to all previews with `skep user update {} --host-add 'PATTERN,OPTIONS'`",
                 self.name
@@ -426,7 +426,7 @@ impl<'a> Deployer<'a> {
         } else {
             ADMIN_HINT.to_owned()
         };
-        let why = if why.is_empty() { String::new() } else { format!(": {why}") };
+        let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         denied(key, &format!("the deployer {} may not {action}{why}", self.name), &hint)
     }
 }

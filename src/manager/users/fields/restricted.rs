@@ -27,14 +27,31 @@ pub(super) struct Restricted {
     pub description: String,
     /// The setting's value, used only to detect a change. It is never shown, because it may contain a password.
     value: String,
-    /// Why this setting needs an admin although similar settings do not. It is empty if no explanation is needed.
-    pub why: &'static str,
+    /// Why this setting needs an admin although similar settings do not. It is `None` if no explanation is needed.
+    pub why: Option<Reason>,
     /// Whether the setting gives a task access to its node.
     pub reaches_node: bool,
     /// Whether a deployer may give this setting to a new service if another service of the same stack already has it.
     pub is_copyable: bool,
     /// The key of the service's label, if the setting is one. Otherwise it is empty.
     pub label: String,
+}
+
+/// Why a setting needs an admin. A reason has a variant if it has a hint of its own.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum Reason {
+    #[error("its host is a wildcard, or is not among the user's hosts")]
+    OutsideGrant,
+    #[error("forward-auth= and tls=front are an admin's options")]
+    UngrantedOption,
+    #[error("{0}")]
+    Other(&'static str),
+}
+
+impl From<&'static str> for Reason {
+    fn from(why: &'static str) -> Self {
+        Self::Other(why)
+    }
 }
 
 impl Restricted {
@@ -47,8 +64,8 @@ impl Restricted {
         Self { value: format!("{value:?}"), ..self }
     }
 
-    pub fn because(self, why: &'static str) -> Self {
-        Self { why, ..self }
+    pub fn because(self, why: impl Into<Reason>) -> Self {
+        Self { why: Some(why.into()), ..self }
     }
 
     /// Marks the setting as one that gives a task access to its node.
