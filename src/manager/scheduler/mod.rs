@@ -447,11 +447,11 @@ impl<'a> Round<'a, '_> {
                 let Some(answers) = self.inquiries.answers(self.now_ms, task.id, question) else { return false };
                 let judged = match search.judge(answers) {
                     Ok(claims) if claims.is_empty() => presence::judge(self.state, task, answers),
-                    other => other.map_err(|why| TaskCause::DataInDoubt.with_error(why)),
+                    other => other.map_err(|why| TaskCause::DataInDoubt.with_error(why.to_string())),
                 };
                 judged.inspect_err(|_| self.inquiries.repeat_later(task.id))
             }
-            Err(why) => Err(TaskCause::DataInDoubt.with_error(why)),
+            Err(why) => Err(TaskCause::DataInDoubt.with_error(why.to_string())),
         };
         match found {
             Ok(claims) if claims.is_empty() => return true,

@@ -103,9 +103,30 @@ pub struct Search<'a> {
     pub ties: &'a Ties<'a>,
 }
 
+/// Why a task must wait, although a node could run it.
+#[derive(Debug, thiserror::Error)]
+pub enum Doubt {
+    #[error(
+        "node {hostname} cannot be asked whether it has volume {name}; `skep volume claim {name} NODE` goes on without it"
+    )]
+    Unanswered { name: String, hostname: String },
+    #[error("several nodes have a volume {name} ({}); `skep volume claim {name} NODE` chooses one", .hostnames.join(", "))]
+    SeveralCopies { name: String, hostnames: Vec<String> },
+    #[error(
+        "no node has the external volume {name}; create it, or start with an empty one after `skep volume claim {name} NODE`"
+    )]
+    NoExternalVolume { name: String },
+    #[error("the container {container:.80} on {hostname} writes to {name}; run `{stop_command}` there")]
+    OtherWriter { name: String, hostname: String, container: String, stop_command: String },
+    #[error(
+        "volume {name} on {hostname} belongs to the other kind of containers; `skep volume move {name} {hostname}` brings it over"
+    )]
+    InOtherStore { name: String, hostname: String },
+}
+
 impl Search<'_> {
     /// Returns what to ask the nodes before the task is placed, or `None` if no node needs to be asked.
-    pub fn question(&self) -> Result<Option<Question>, String> {
+    pub fn question(&self) -> Result<Option<Question>, Doubt> {
         let expected_paths = presence::expected(self.state, self.task);
         let mut question = Question {
             sources: self.ties.sought.clone(),
@@ -134,7 +155,7 @@ impl Search<'_> {
 
     /// Returns new claims for the volumes that the nodes have found, or the places of those that turn out to be per node.
     /// An empty list means that the task may be assigned.
-    pub fn judge(&self, answers: &Answers) -> Result<Vec<Claim>, String> {
+    pub fn judge(&self, answers: &Answers) -> Result<Vec<Claim>, Doubt> {
         for (node, survey) in answers {
             if survey.is_none() && self.state.node(*node).is_some() {
                 self.check_dispensable(*node)?;
@@ -185,7 +206,7 @@ impl Search<'_> {
 
     /// Returns the unclaimed volumes that have data, each with the node that has the data. If none has data, returns at
     /// most one empty volume, on a node that suits the task.
-    fn volumes_to_claim(&self, answers: &Answers) -> Result<Vec<(&String, NodeId)>, String> {
+    fn volumes_to_claim(&self, answers: &Answers) -> Result<Vec<(&String, NodeId)>, Doubt> {
         let constraints = Constraint::of(&self.task.spec);
         let allowed = self.state.nodes().filter(|node| constraints.iter().all(|it| it.holds(node)));
         let allowed: Vec<NodeId> = allowed.map(|node| node.id).collect();
@@ -196,12 +217,12 @@ impl Search<'_> {
         for name in &self.ties.sought {
             match self.locate(answers, name, only) {
                 DataLocation::On(node) => with_data.push((name, node)),
-                DataLocation::Several(nodes) => return Err(self.several_copies_message(name, &nodes)),
+                DataLocation::Several(nodes) => {
+                    let hostnames = nodes.iter().take(MAX_NAMED_NODES).map(|node| self.hostname(*node).to_owned());
+                    return Err(Doubt::SeveralCopies { name: name.clone(), hostnames: hostnames.collect() });
+                }
                 DataLocation::Empty(nodes) if nodes.is_empty() && self.is_external(name) => {
-                    return Err(format!(
-                        "no node has the external volume {name}; create it, or start with an empty one after `skep volume \
-                         claim {name} NODE`"
-                    ));
+                    return Err(Doubt::NoExternalVolume { name: name.clone() });
                 }
                 DataLocation::Empty(nodes) => empty.extend(nodes.into_iter().map(|node| (name, node))),
             }
@@ -221,39 +242,25 @@ impl Search<'_> {
     }
 
     /// Fails if another container writes to the copy, or if its data is in a store that the node's tasks do not use.
-    fn check_usable(&self, claim: &Claim, found: &Found, is_claimed: bool) -> Result<(), String> {
-        let Claim { name, hostname, .. } = claim;
+    fn check_usable(&self, claim: &Claim, found: &Found, is_claimed: bool) -> Result<(), Doubt> {
+        let Claim { name, hostname, .. } = claim.clone();
         let stack = self.task.service_annotations.labels.get(STACK_LABEL).map(String::as_str);
         if let Some(writer) = conflicting_writer(found, is_claimed, stack) {
-            let container = &writer.container;
-            let stop = stop_command(writer);
-            return Err(format!("the container {container:.80} on {hostname} writes to {name}; run `{stop}` there"));
+            let container = writer.container.clone();
+            return Err(Doubt::OtherWriter { name, hostname, container, stop_command: stop_command(writer) });
         }
         if found.is_in_other_store && !found.is_empty {
-            return Err(format!(
-                "volume {name} on {hostname} belongs to the other kind of containers; `skep volume move {name} {hostname}` \
-                 brings it over"
-            ));
+            return Err(Doubt::InOtherStore { name, hostname });
         }
         Ok(())
     }
 
     /// Fails if the search needs this node's answer. It does, unless every sought volume was released from the node.
-    fn check_dispensable(&self, node: NodeId) -> Result<(), String> {
+    fn check_dispensable(&self, node: NodeId) -> Result<(), Doubt> {
         let Some(name) = self.ties.sought.iter().find(|name| !is_released(self.place(name).as_ref(), node)) else {
             return Ok(());
         };
-        Err(format!(
-            "node {} cannot be asked whether it has volume {name}; `skep volume claim {name} NODE` goes on without it",
-            self.hostname(node)
-        ))
-    }
-
-    /// Returns the reason to wait for a volume that has data on several nodes.
-    fn several_copies_message(&self, name: &str, nodes: &[NodeId]) -> String {
-        let hostnames: Vec<&str> = nodes.iter().take(MAX_NAMED_NODES).map(|node| self.hostname(*node)).collect();
-        let names = hostnames.join(", ");
-        format!("several nodes have a volume {name} ({names}); `skep volume claim {name} NODE` chooses one")
+        Err(Doubt::Unanswered { name: name.clone(), hostname: self.hostname(node).to_owned() })
     }
 
     /// Returns whether the task's stack declares the volume as external, so that the volume must already exist.
