@@ -16,6 +16,7 @@ use crate::linux::user::Accounts;
 use crate::oci::bundle::{Bundle, PID};
 use crate::shim::Record;
 use crate::shim::layout::Layout;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::files::{RealDisk, replace};
 use skep_base::types::ObjectId;
 use skep_base::types::workload::stream::Usage;
@@ -56,12 +57,12 @@ impl TwinRecord {
 
 impl Target {
     /// Finds a task on this node. Fails if the task is not running.
-    pub fn find(task: ObjectId) -> Result<Self, String> {
-        Self::find_if_running(task)?.ok_or_else(|| "the task is not running".to_owned())
+    pub fn find(task: ObjectId) -> io::Result<Self> {
+        Self::find_if_running(task)?.context("the task is not running")
     }
 
     /// Finds a task or a twin on this node. Returns `None` if it is not running.
-    pub fn find_if_running(task: ObjectId) -> Result<Option<Self>, String> {
+    pub fn find_if_running(task: ObjectId) -> io::Result<Option<Self>> {
         if let Some(twin) = TwinRecord::load(&Layout::current().trial(task)) {
             return Self::find_twin(task, twin);
         }
@@ -74,7 +75,7 @@ impl Target {
         Ok(Some(Self { kind, main, cgroup_name: format!("skep-task-{task}") }))
     }
 
-    fn find_twin(id: ObjectId, twin: TwinRecord) -> Result<Option<Self>, String> {
+    fn find_twin(id: ObjectId, twin: TwinRecord) -> io::Result<Option<Self>> {
         let TwinRecord::Engine { socket, name } = twin else {
             let cgroup_name = format!("skep-task-{id}");
             let main = Bundle(&Layout::current().trial(id)).pid(PID).and_then(|pid| member_of(&cgroup_name, pid));
@@ -84,13 +85,13 @@ impl Target {
                 cgroup_name,
             }));
         };
-        let found = Engine::unversioned(&socket).inspect(&name).map_err(|error| error.to_string())?;
+        let found = Engine::unversioned(&socket).inspect(&name)?;
         let Some(container) = found.filter(|it| it.is_alive()) else { return Ok(None) };
         let main = member_of(&container.id, container.pid);
         Ok(Some(Self { kind: Kind::Engine { socket }, main, cgroup_name: container.id }))
     }
 
-    fn find_on_engine(task: ObjectId) -> Result<Option<Self>, String> {
+    fn find_on_engine(task: ObjectId) -> io::Result<Option<Self>> {
         let record = Records::of(Path::new("..")).peek(task);
         let Some(record) = record.filter(|it| !it.status.state.is_terminal() && !it.container.is_empty()) else {
             return Ok(None);
@@ -101,7 +102,7 @@ impl Target {
         if target.main.is_none() {
             // The record has no pid before the container is healthy.
             let found = Engine::unversioned(&record.engine).inspect(&target.cgroup_name);
-            let found = found.map_err(|error| error.to_string())?;
+            let found = found?;
             let Some(container) = found.filter(|it| it.is_alive()) else { return Ok(None) };
             target.main = target.member(container.pid);
         }
@@ -113,8 +114,8 @@ impl Target {
         member_of(&self.cgroup_name, pid)
     }
 
-    pub fn pid(&self) -> Result<i32, String> {
-        self.main.map(|main| main.pid).ok_or_else(|| "the node's shim cannot see the engine's processes".to_owned())
+    pub fn pid(&self) -> io::Result<i32> {
+        self.main.map(|main| main.pid).context("the node's shim cannot see the engine's processes")
     }
 
     pub fn processes(&self) -> Vec<i32> {

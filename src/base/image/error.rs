@@ -76,6 +76,12 @@ impl PullError {
     }
 }
 
+impl From<PullError> for io::Error {
+    fn from(error: PullError) -> Self {
+        Self::other(error)
+    }
+}
+
 /// Turns an error of the node's files into `cannot ATTEMPT: why`.
 pub fn cannot(attempt: &str) -> impl Fn(io::Error) -> PullError {
     move |error| {

@@ -6,18 +6,18 @@ use std::net::Ipv4Addr;
 use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_buffer_size_force};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::sys::error::describe;
+use crate::sys::error::Context as _;
 
-pub fn open() -> Result<Socket, String> {
+pub fn open() -> io::Result<Socket> {
     let open = || {
         let socket = Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(Protocol::ICMPV4))?;
         // Probes to silent peers wait for ARP in the send buffer, and must leave room for those to the others. The default
         // sizes do for a few dozen peers.
         let _ = set_socket_send_buffer_size_force(&socket, BUFFER_BYTES);
         let _ = set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES);
-        Ok(socket)
+        io::Result::Ok(socket)
     };
-    open().map_err(|error: io::Error| format!("cannot open an ICMP socket: {}", describe(&error)))
+    open().context("cannot open an ICMP socket")
 }
 
 /// The source of an IPv4 packet that is a reply to [`ECHO_REQUEST`].

@@ -17,7 +17,7 @@ use netlink_packet_route::link::{LinkFlags, LinkHeader};
 use netlink_packet_route::neighbour_table::{NeighbourTableAttribute, NeighbourTableHeader};
 use netlink_packet_route::route::{RouteHeader, RouteType};
 
-use crate::sys::error::describe;
+use crate::sys::error::Context as _;
 use crate::sys::netlink::{Netlink, array, encode, text, text_attribute, value};
 
 /// The label of the swarm's floating address, if that is an IPv4 address.
@@ -56,8 +56,8 @@ pub struct NeighbourTable {
     pub refusals: u64,
 }
 
-pub fn list() -> Result<Vec<Link>, String> {
-    dump().map_err(|error| format!("cannot list the network links: {}", describe(&error)))
+pub fn list() -> io::Result<Vec<Link>> {
+    dump().context("cannot list the network links")
 }
 
 /// The machine's own addresses, each with its prefix length and the index of its link. The swarm's floating address is not among them.

@@ -1,8 +1,42 @@
 //! From a parsed template to its output.
 
-use super::format::{join, print, printf};
+use super::format::{PrintfError, join, print, printf};
 use super::parse::{Node, Operand, Pipeline};
 use super::{Dialect, Lookup, TemplateError, Value, row};
+
+/// Why an action has no value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EvalError {
+    #[error("there is no field .{:.80}", .0.join("."))]
+    NoField(Vec<String>),
+    #[error("there is no field .{:.80}; there are {}", .path.join("."), .known.join(", "))]
+    NoFieldAmong { path: Vec<String>, known: Vec<String> },
+    #[error("a group of fields is not text; name one of them")]
+    NotText,
+    #[error("{0} needs an argument")]
+    NoArgument(String),
+    #[error("{0} needs parentheses here")]
+    NoParentheses(&'static str),
+    #[error("{0} has the wrong number or type of arguments")]
+    WrongArguments(String),
+    #[error("values of different types are compared; .Task.Slot is a string")]
+    Incomparable,
+    #[error("index {0} is out of range")]
+    OutOfRange(i64),
+    #[error("it expands to more than {limit} bytes")]
+    TooLarge { limit: usize },
+    #[error(transparent)]
+    Printf(#[from] PrintfError),
+    /// The words are those of the caller's [`Lookup`].
+    #[error("{0}")]
+    Lookup(String),
+}
+
+impl EvalError {
+    fn at(self, line: usize) -> TemplateError {
+        TemplateError { line, message: self.to_string() }
+    }
+}
 
 pub(super) fn run(
     nodes: &[Node<'_>],
@@ -46,7 +80,7 @@ fn check_pipeline(pipeline: &Pipeline, root: &Value) -> Result<(), TemplateError
     for operand in pipeline.commands.iter().flatten() {
         match operand {
             Operand::Field(path) if !matches!(&path[..], [group, name, _] if group == "Service" && name == "Labels") => {
-                field(root, path, Dialect::Task).map_err(|message| TemplateError { line: pipeline.line, message })?;
+                field(root, path, Dialect::Task).map_err(|error| error.at(pipeline.line))?;
             }
             Operand::Nested(nested) => check_pipeline(nested, root)?,
             _ => {}
@@ -56,12 +90,12 @@ fn check_pipeline(pipeline: &Pipeline, root: &Value) -> Result<(), TemplateError
 }
 
 /// The error lists the known fields only for a task. A command lists those of its rows in its hint.
-fn field<'a>(root: &'a Value, path: &[String], dialect: Dialect) -> Result<&'a Value, String> {
-    let missing = || format!("there is no field .{:.80}", path.join("."));
+fn field<'a>(root: &'a Value, path: &[String], dialect: Dialect) -> Result<&'a Value, EvalError> {
+    let missing = || EvalError::NoField(path.to_vec());
     path.iter().try_fold(root, |value, name| match value {
-        Value::Map(fields) if dialect == Dialect::Task => fields.get(name).ok_or_else(|| {
-            let known: Vec<&str> = fields.keys().map(String::as_str).take(8).collect();
-            format!("{}; there are {}", missing(), known.join(", "))
+        Value::Map(fields) if dialect == Dialect::Task => fields.get(name).ok_or_else(|| EvalError::NoFieldAmong {
+            path: path.to_vec(),
+            known: fields.keys().take(8).cloned().collect(),
         }),
         Value::Map(fields) => fields.get(name).ok_or_else(missing),
         _ => Err(missing()),
@@ -85,22 +119,21 @@ impl Evaluator<'_> {
                 Node::Text(text) => self.output.extend_from_slice(text),
                 Node::Action(pipeline) => {
                     let text = self.pipeline(pipeline).and_then(|value| value.text());
-                    self.output.extend(text.map_err(|message| TemplateError { line: pipeline.line, message })?);
+                    self.output.extend(text.map_err(|error| error.at(pipeline.line))?);
                 }
                 Node::If { condition, then, otherwise } => {
-                    let value =
-                        self.pipeline(condition).map_err(|message| TemplateError { line: condition.line, message });
+                    let value = self.pipeline(condition).map_err(|error| error.at(condition.line));
                     self.nodes(if value?.is_true() { then } else { otherwise })?;
                 }
             }
             if self.output.len() > self.limit {
-                return Err(TemplateError { line: 1, message: self.too_large() });
+                return Err(self.too_large().at(1));
             }
         }
         Ok(())
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline) -> Result<Value, String> {
+    fn pipeline(&mut self, pipeline: &Pipeline) -> Result<Value, EvalError> {
         let mut piped = None;
         for command in &pipeline.commands {
             let (first, rest) = command.split_first().expect("the parser makes no empty command");
@@ -119,7 +152,7 @@ impl Evaluator<'_> {
     }
 
     /// `and` and `or` return the argument that decides, and do not evaluate those after it.
-    fn short_circuit(&mut self, name: &str, operands: &[Operand], piped: Option<Value>) -> Result<Value, String> {
+    fn short_circuit(&mut self, name: &str, operands: &[Operand], piped: Option<Value>) -> Result<Value, EvalError> {
         let mut last = None;
         for operand in operands {
             let value = self.operand(operand)?;
@@ -128,19 +161,19 @@ impl Evaluator<'_> {
             }
             last = Some(value);
         }
-        piped.or(last).ok_or_else(|| format!("{name} needs an argument"))
+        piped.or(last).ok_or_else(|| EvalError::NoArgument(name.to_owned()))
     }
 
-    fn operand(&mut self, operand: &Operand) -> Result<Value, String> {
+    fn operand(&mut self, operand: &Operand) -> Result<Value, EvalError> {
         match operand {
             Operand::Literal(value) => Ok(value.clone()),
             Operand::Nested(pipeline) => self.pipeline(pipeline),
-            Operand::Function(name) => Err(format!("{name} needs parentheses here")),
+            Operand::Function(name) => Err(EvalError::NoParentheses(name)),
             Operand::Field(path) => self.charge(field(self.root, path, self.dialect)?.clone()),
         }
     }
 
-    fn call(&mut self, name: &str, arguments: &[Value]) -> Result<Value, String> {
+    fn call(&mut self, name: &str, arguments: &[Value]) -> Result<Value, EvalError> {
         if self.dialect != Dialect::Task
             && let Some(result) = row::call(name, arguments, self.dialect)
         {
@@ -164,30 +197,30 @@ impl Evaluator<'_> {
             ("ne", [first, others @ ..]) if others.len() == 1 => Value::Boolean(!equals_any(first, others)?),
             ("not", [value]) => Value::Boolean(!value.is_true()),
             ("secret" | "config" | "env" | row::LABEL, [Value::Text(key)]) => {
-                Value::Text((self.lookup)(name, &String::from_utf8_lossy(key))?)
+                Value::Text((self.lookup)(name, &String::from_utf8_lossy(key)).map_err(EvalError::Lookup)?)
             }
-            _ => return Err(format!("{name} has the wrong number or type of arguments")),
+            _ => return Err(EvalError::WrongArguments(name.to_owned())),
         })
     }
 
-    fn charge(&mut self, value: Value) -> Result<Value, String> {
+    fn charge(&mut self, value: Value) -> Result<Value, EvalError> {
         self.work_left = self.work_left.checked_sub(value.size()).ok_or_else(|| self.too_large())?;
         Ok(value)
     }
 
-    fn too_large(&self) -> String {
-        format!("it expands to more than {} bytes", self.limit)
+    fn too_large(&self) -> EvalError {
+        EvalError::TooLarge { limit: self.limit }
     }
 }
 
 impl Value {
-    pub(super) fn text(&self) -> Result<Vec<u8>, String> {
+    pub(super) fn text(&self) -> Result<Vec<u8>, EvalError> {
         match self {
             Self::Text(text) => Ok(text.clone()),
             Self::Integer(number) => Ok(number.to_string().into()),
             Self::Boolean(value) => Ok(value.to_string().into()),
             Self::List(items) => Ok([&b"["[..], &join(items, b" ")?, b"]"].concat()),
-            Self::Map(_) => Err("a group of fields is not text; name one of them".to_owned()),
+            Self::Map(_) => Err(EvalError::NotText),
         }
     }
 
@@ -211,9 +244,9 @@ impl Value {
     }
 }
 
-fn equals_any(first: &Value, others: &[Value]) -> Result<bool, String> {
+fn equals_any(first: &Value, others: &[Value]) -> Result<bool, EvalError> {
     if others.iter().any(|other| std::mem::discriminant(other) != std::mem::discriminant(first)) {
-        return Err("values of different types are compared; .Task.Slot is a string".to_owned());
+        return Err(EvalError::Incomparable);
     }
     Ok(others.contains(first))
 }

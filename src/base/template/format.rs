@@ -1,9 +1,27 @@
 //! `print` and `printf`, as Go's `fmt` has them. Where Go would write `%!d(string=a)` into the output, this is an error.
 
 use super::Value;
+use super::eval::EvalError;
+
+/// What is wrong with a format, or with the values for it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PrintfError {
+    #[error("printf has too few values")]
+    TooFewValues,
+    #[error("printf has too many values")]
+    TooManyValues,
+    #[error("the format of printf ends in a %")]
+    NoVerb,
+    #[error(
+        "printf knows %v and %s, %q and %x for strings, %d, %x, %o and %b for numbers, and %t; .Task.Slot is a string"
+    )]
+    WrongVerb,
+    #[error("a width or precision of printf is at most {MAX_WIDTH}")]
+    TooWide,
+}
 
 /// Joins the values, with a space between two of which neither is a string.
-pub(super) fn print(values: &[Value]) -> Result<Vec<u8>, String> {
+pub(super) fn print(values: &[Value]) -> Result<Vec<u8>, EvalError> {
     let mut output = Vec::new();
     let mut follows_text = true;
     for value in values {
@@ -15,11 +33,11 @@ pub(super) fn print(values: &[Value]) -> Result<Vec<u8>, String> {
     Ok(output)
 }
 
-pub(super) fn join(values: &[Value], separator: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn join(values: &[Value], separator: &[u8]) -> Result<Vec<u8>, EvalError> {
     Ok(values.iter().map(Value::text).collect::<Result<Vec<_>, _>>()?.join(separator))
 }
 
-pub(super) fn printf(mut format: &[u8], values: &[Value]) -> Result<Vec<u8>, String> {
+pub(super) fn printf(mut format: &[u8], values: &[Value]) -> Result<Vec<u8>, EvalError> {
     let mut output = Vec::new();
     let mut values = values.iter();
     while let Some(byte) = format.split_off_first() {
@@ -29,10 +47,10 @@ pub(super) fn printf(mut format: &[u8], values: &[Value]) -> Result<Vec<u8>, Str
         }
         match Directive::parse(&mut format)? {
             Directive { verb: b'%', .. } => output.push(b'%'),
-            directive => output.extend(directive.format(values.next().ok_or("printf has too few values")?)?),
+            directive => output.extend(directive.format(values.next().ok_or(PrintfError::TooFewValues)?)?),
         }
     }
-    if values.next().is_some() { Err("printf has too many values".to_owned()) } else { Ok(output) }
+    if values.next().is_some() { Err(PrintfError::TooManyValues.into()) } else { Ok(output) }
 }
 
 /// `%[FLAGS][WIDTH][.PRECISION]VERB`.
@@ -45,16 +63,16 @@ struct Directive<'a> {
 
 impl<'a> Directive<'a> {
     /// Takes the directive that follows a `%`.
-    fn parse(format: &mut &'a [u8]) -> Result<Self, String> {
+    fn parse(format: &mut &'a [u8]) -> Result<Self, PrintfError> {
         let flags = take_while(format, |byte| b"-+0 ".contains(byte));
         let width = take_number(format)?;
         let has_precision = !take_while(format, |byte| *byte == b'.').is_empty();
         let precision = has_precision.then(|| take_number(format)).transpose()?;
-        let verb = *format.split_off_first().ok_or("the format of printf ends in a %")?;
+        let verb = *format.split_off_first().ok_or(PrintfError::NoVerb)?;
         Ok(Self { flags, width, precision, verb })
     }
 
-    fn format(&self, value: &Value) -> Result<Vec<u8>, String> {
+    fn format(&self, value: &Value) -> Result<Vec<u8>, EvalError> {
         let text = match (self.verb, value) {
             (b's' | b'v', Value::Text(text)) => self.truncate(text).to_vec(),
             (b'q', Value::Text(text)) => quote(self.truncate(text), self.flags.contains(&b'+')).into(),
@@ -67,7 +85,7 @@ impl<'a> Directive<'a> {
                 return Ok(self.pad(self.integer(*number).into(), b' '));
             }
             (b't' | b'v' | b's', Value::Boolean(_)) | (_, Value::Map(_)) => value.text()?,
-            _ => return Err(VERBS.to_owned()),
+            _ => return Err(PrintfError::WrongVerb.into()),
         };
         Ok(self.pad(text, if self.fills_with_zeros() { b'0' } else { b' ' }))
     }
@@ -116,11 +134,11 @@ fn take_while<'a>(bytes: &mut &'a [u8], is_taken: impl Fn(&u8) -> bool) -> &'a [
 }
 
 /// No digits mean 0.
-fn take_number(bytes: &mut &[u8]) -> Result<usize, String> {
+fn take_number(bytes: &mut &[u8]) -> Result<usize, PrintfError> {
     let append =
         |number: usize, digit: &u8| Some(10 * number + usize::from(digit - b'0')).filter(|it| *it <= MAX_WIDTH);
     let number = take_while(bytes, u8::is_ascii_digit).iter().try_fold(0, append);
-    number.ok_or_else(|| format!("a width or precision of printf is at most {MAX_WIDTH}"))
+    number.ok_or(PrintfError::TooWide)
 }
 
 /// Widths count characters. A byte that is not UTF-8 counts as one.
@@ -155,6 +173,4 @@ fn is_printable(character: char) -> bool {
     format!("a{character}").escape_debug().count() == 2
 }
 
-const VERBS: &str = "printf knows %v and %s, %q and %x for strings, %d, %x, %o and %b for numbers, and %t; \
-                     .Task.Slot is a string";
 const MAX_WIDTH: usize = 1000;

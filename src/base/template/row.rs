@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::eval::EvalError;
 use super::{Dialect, TemplateError, Value, eval, format, parse};
 
 pub(super) const FUNCTIONS: [&str; 19] = [
@@ -62,7 +63,7 @@ impl RowTemplate {
 }
 
 /// `None` for a function that other templates have too, or for arguments that do not fit.
-pub(super) fn call(name: &str, arguments: &[Value], dialect: Dialect) -> Option<Result<Value, String>> {
+pub(super) fn call(name: &str, arguments: &[Value], dialect: Dialect) -> Option<Result<Value, EvalError>> {
     use Value::{Integer, List, Text};
     let string = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let number = |number: &i64| usize::try_from(*number).ok();
@@ -87,7 +88,7 @@ pub(super) fn call(name: &str, arguments: &[Value], dialect: Dialect) -> Option<
         }
         ("index", [List(items), Integer(index)]) => {
             let item = number(index).and_then(|index| items.get(index)).cloned();
-            return Some(item.ok_or_else(|| format!("index {index} is out of range")));
+            return Some(item.ok_or(EvalError::OutOfRange(*index)));
         }
         ("len", [List(items)]) => return Some(Ok(Integer(items.len() as i64))),
         ("join", [List(items), Text(separator)]) => return Some(format::join(items, separator).map(Text)),

@@ -72,7 +72,7 @@ pub fn fault_of_crun(flags: &Flags) -> Option<String> {
     if machine.container_kind(flags) != Some(ContainerKind::Builtin) || !machine.has("crun") || machine.has("runc") {
         return None;
     }
-    trial::try_crun(Path::new("/dev/shm")).err()
+    trial::try_crun(Path::new("/dev/shm")).err().map(|error| error.to_string())
 }
 
 /// Which of HAProxy and keepalived are wanted and not installed.

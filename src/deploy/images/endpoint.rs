@@ -219,7 +219,7 @@ impl State {
     fn start_upload(&mut self) -> io::Result<Response> {
         self.started_uploads += 1;
         let path = format!("/v2/{REPOSITORY}/blobs/uploads/{}", self.started_uploads);
-        Ok(self.keep_upload(path, Upload::new().map_err(io::Error::other)?))
+        Ok(self.keep_upload(path, Upload::new()?))
     }
 
     /// Keeps an unfinished upload, and returns the answer that asks for the rest of it.

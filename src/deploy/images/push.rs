@@ -24,6 +24,7 @@ use crate::command::error::repeatable;
 use crate::command::exit::{Exit, Failure};
 use skep_base::image::digest::Digest;
 use skep_base::image::saved::{Built, KnownLayers, Saved};
+use skep_base::sys::error::describe;
 use skep_base::types::workload::pushed::Version;
 use skep_base::types::workload::wire::WorkloadWrite;
 
@@ -141,7 +142,9 @@ impl Pusher<'_> {
         for image in images {
             let Built { version, fingerprint, layers } = match receiver.receive(image, &mut saved) {
                 Some(built) => built,
-                None => self.builder.save(&image.tag, |archive| saved.add_built(archive, skipped))?,
+                None => self
+                    .builder
+                    .save(&image.tag, |archive| saved.add_built(archive, skipped).map_err(|error| describe(&error)))?,
             };
             cache.ids.push(image.id.clone());
             cache.layers.extend(layers);

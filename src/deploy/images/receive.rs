@@ -6,6 +6,7 @@
 //! This fails if the engine has another loopback: in a virtual machine, on another host, or as rootless Docker. No
 //! failure is shown, because the caller then uses `save`.
 
+use std::io;
 use std::time::Duration;
 
 use super::builder::{Builder, LocalImage};
@@ -13,7 +14,7 @@ use super::cost::{PUSH_OVERHEAD_BYTES, is_push_faster};
 use super::endpoint::{Endpoint, PUSH_PATIENCE, REPOSITORY};
 use skep_base::image::digest::Digest;
 use skep_base::image::saved::{Built, KnownLayers, Saved};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::mutex::lock;
 
 /// Receives the images of one build.
@@ -48,8 +49,8 @@ impl Receiver<'_> {
         None
     }
 
-    fn try_receive(&mut self, image: &LocalImage, saved: &mut Saved) -> Result<Built, String> {
-        let id = Digest::parse(&image.id)?;
+    fn try_receive(&mut self, image: &LocalImage, saved: &mut Saved) -> io::Result<Built> {
+        let id = Digest::parse(&image.id).map_err(io::Error::other)?;
         let (endpoint, tag) = self.open_endpoint(image)?;
         self.push(&endpoint, &tag, &id, image)?;
         saved.add_received(&lock(&endpoint.state).received, &id, self.known)
@@ -62,34 +63,34 @@ impl Receiver<'_> {
         image.size_bytes >= PUSH_OVERHEAD_BYTES && !self.is_dry_run && !self.builder.is_podman() && !is_ci
     }
 
-    fn prime(&mut self, image: &LocalImage) -> Result<(), String> {
+    fn prime(&mut self, image: &LocalImage) -> io::Result<()> {
         let (endpoint, tag) = self.open_endpoint(image)?;
         let push = self.builder.registry_command("push", &tag);
-        self.builder.priming.start(endpoint, push).map_err(|error| describe(&error))
+        self.builder.priming.start(endpoint, push)
     }
 
     /// Returns an endpoint that the engine reaches, and the tag under which the engine pushes `image` to it.
-    fn open_endpoint(&mut self, image: &LocalImage) -> Result<(Endpoint, String), String> {
-        let endpoint = Endpoint::open(self.port).map_err(|error| describe(&error))?;
+    fn open_endpoint(&mut self, image: &LocalImage) -> io::Result<(Endpoint, String)> {
+        let endpoint = Endpoint::open(self.port)?;
         self.port = endpoint.port;
         let repository = format!("127.0.0.1:{}/{REPOSITORY}", endpoint.port);
 
         // An engine on another host would push the image to whoever listens on that host. A search reveals nothing.
         let searched = endpoint.serve(self.builder.registry_command("search", &repository), SEARCH_PATIENCE);
         if !lock(&endpoint.state).was_reached {
-            return Err(format!("its search has not arrived, with the result {searched:?}"));
+            bail!("its search has not arrived, with the result {searched:?}");
         }
 
         let tag = self.builder.temporary_tags.add(&repository);
-        self.builder.add_tag(image, &tag).map_err(|_| "it refuses the tag")?;
+        self.builder.add_tag(image, &tag).ok().context("it refuses the tag")?;
         Ok((endpoint, tag))
     }
 
     /// Has the engine push `tag`, until the endpoint has every blob of the image that is not known.
-    fn push(&self, endpoint: &Endpoint, tag: &str, id: &Digest, image: &LocalImage) -> Result<(), String> {
+    fn push(&self, endpoint: &Endpoint, tag: &str, id: &Digest, image: &LocalImage) -> io::Result<()> {
         let mut state = lock(&endpoint.state);
         for layer in self.known.values() {
-            state.known.insert(Digest::parse(&layer.blob.digest)?, layer.blob.size);
+            state.known.insert(Digest::parse(&layer.blob.digest).map_err(io::Error::other)?, layer.blob.size);
         }
         // Podman asks for a layer by the digest of its uncompressed content.
         state.wanted.extend(image.diff_ids.iter().cloned());
@@ -100,7 +101,7 @@ impl Receiver<'_> {
         // that, and the second push brings the layer.
         for _ in 0..2 {
             let command = self.builder.registry_command("push", tag);
-            endpoint.serve(command, PUSH_PATIENCE).map_err(|error| describe(&error))?;
+            endpoint.serve(command, PUSH_PATIENCE)?;
             let mut state = lock(&endpoint.state);
             let lacking = state.received.lacking(id, self.known)?;
             if lacking.is_empty() {
@@ -108,7 +109,7 @@ impl Receiver<'_> {
             }
             state.wanted.extend(lacking);
         }
-        Err("it leaves out a new layer".to_owned())
+        bail!("it leaves out a new layer")
     }
 }
 

@@ -27,7 +27,7 @@ pub struct LinkAddress {
 
 /// Like [`addresses`], but also returns the network interface of each address.
 pub fn link_addresses() -> io::Result<Vec<LinkAddress>> {
-    let links = links::list().map_err(io::Error::other)?;
+    let links = links::list()?;
     let with_link = |(index, address): (u32, IpNet)| {
         let link = links.iter().find(|link| link.ifindex == index)?;
         Some(LinkAddress { ip: address.addr(), link: link.ifname.clone(), is_up: link.has_carrier })

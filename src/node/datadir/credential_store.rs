@@ -1,5 +1,6 @@
 //! Persists the certificates and keys that the agent obtains.
 
+use std::io;
 use std::sync::Arc;
 
 use super::DataDir;
@@ -30,21 +31,21 @@ impl CredentialStore {
         Self { has_reserve: true, ..self }
     }
 
-    fn write(&self, write: impl Fn() -> Result<(), StartError>) -> Result<(), String> {
+    fn write(&self, write: impl Fn() -> Result<(), StartError>) -> io::Result<()> {
         let written = match self.has_reserve {
             true => reserve::use_if_needed(self.dir.disk().as_ref(), &self.dir.path().join("pki"), write),
             false => write(),
         };
-        written.map_err(|error| error.to_string())
+        written.map_err(io::Error::other)
     }
 }
 
 impl IdentityStore for CredentialStore {
-    fn renew(&self, identity: &NodeIdentity) -> Result<(), String> {
+    fn renew(&self, identity: &NodeIdentity) -> io::Result<()> {
         self.write(|| self.dir.renew_identity(identity, &self.keys))
     }
 
-    fn trust(&self, roots: &str) -> Result<(), String> {
+    fn trust(&self, roots: &str) -> io::Result<()> {
         self.write(|| self.dir.replace("pki/root.crt", roots.as_bytes()))
     }
 }

@@ -1,6 +1,7 @@
 //! The thread `agent`: carries out what the machine decides.
 
 use std::collections::VecDeque;
+use std::io;
 use std::time::Duration;
 
 use super::machine::{Effect, Event, Facts, Machine};
@@ -51,9 +52,9 @@ pub enum SwarmEvent {
 /// Durable storage for the node's certificate, key and roots.
 pub trait IdentityStore: Send {
     /// Replaces certificate and key, so that a crash leaves either both old ones or both new ones.
-    fn renew(&self, identity: &NodeIdentity) -> Result<(), String>;
+    fn renew(&self, identity: &NodeIdentity) -> io::Result<()>;
     /// Replaces the roots.
-    fn trust(&self, roots: &str) -> Result<(), String>;
+    fn trust(&self, roots: &str) -> io::Result<()>;
 }
 
 /// Callbacks that inform the rest of the node. They run on the agent's thread and must not block.
@@ -275,7 +276,7 @@ impl<S: Swarm> Runner<S> {
             }
             std::thread::sleep(ISSUE_PAUSE);
         };
-        let failed = |why: String| Status::new(Code::Internal, format!("the new certificate is not used: {why}"));
+        let failed = |why: io::Error| Status::new(Code::Internal, format!("the new certificate is not used: {why}"));
         self.agent.keep.renew(&identity).map_err(failed)?;
         let certificate = *identity.identity();
         own.renew(identity)?;
@@ -289,9 +290,7 @@ impl<S: Swarm> Runner<S> {
             return;
         }
         let roots = self.agent.swarm.roots().map_err(|status| status.to_string());
-        match roots
-            .and_then(|roots| self.trust(&roots).map_err(|(Untrusted::Foreign(why) | Untrusted::Unwritten(why))| why))
-        {
+        match roots.and_then(|roots| self.trust(&roots).map_err(|error| error.to_string())) {
             Ok(()) => info!("this node trusts the swarm's new root certificates"),
             Err(why) => warn!("rejected the root certificate that signed the next certificate: {why}"),
         }
@@ -300,9 +299,9 @@ impl<S: Swarm> Runner<S> {
     /// Saves and uses `roots` if they signed this node's certificate.
     fn trust(&self, roots: &str) -> Result<(), Untrusted> {
         let own = &self.agent.own;
-        own.node().verify_signed_by(roots, wall_ms()).map_err(|error| Untrusted::Foreign(error.to_string()))?;
+        own.node().verify_signed_by(roots, wall_ms()).map_err(Untrusted::Foreign)?;
         self.agent.keep.trust(roots).map_err(Untrusted::Unwritten)?;
-        own.trust(roots.to_owned()).map_err(|error| Untrusted::Unwritten(error.to_string()))
+        own.trust(roots.to_owned()).map_err(|error| Untrusted::Unwritten(io::Error::other(error)))
     }
 
     fn report(&mut self) -> Result<(), Status> {
@@ -321,11 +320,14 @@ impl<S: Swarm> Runner<S> {
 }
 
 /// Why offered roots were not adopted.
+#[derive(Debug, thiserror::Error)]
 enum Untrusted {
     /// The roots did not sign this node's certificate.
-    Foreign(String),
+    #[error(transparent)]
+    Foreign(pki::PkiError),
     /// The roots could not be saved or used.
-    Unwritten(String),
+    #[error(transparent)]
+    Unwritten(io::Error),
 }
 
 fn facts(identity: &Identity) -> Facts {

@@ -128,7 +128,9 @@ fn run(
     } else if is_exclusive {
         restic.share_cache();
     }
-    if !is_in_daemon {
+    if is_in_daemon {
+        restic.note_daemon();
+    } else {
         restic.use_cgroups();
     }
 
@@ -136,13 +138,7 @@ fn run(
     let context = Context::new(restic, stream, data_dir, setup.unwrap_or(&no_stores));
     let result = dispatch(&context, &order.job);
     context.restic.unlock_after_cancellation();
-    match result {
-        // systemd lets the daemon write to only a few directories, which may not include a local repository.
-        Err(fault) if is_in_daemon && fault.message.contains("read-only file system") => {
-            Err(fault.with_hint("on a node without tasks, add the directory to ReadWritePaths= of skep.service"))
-        }
-        result => result,
-    }
+    result
 }
 
 /// The caller chooses the function, so that a program without helpers links no job that needs one.

@@ -28,9 +28,9 @@ use crate::linux::mark::Mark;
 use crate::linux::procfs::{self, ProcessId, uptime_ms};
 use crate::linux::spawn::{self, Environment};
 use crate::oci::bundle::helper_command;
-use crate::oci::paths::cannot;
 use crate::shim::layout::{Layout, cannot_write};
 use crate::target::{Kind, Target};
+use skep_base::sys::error::Context as _;
 use skep_base::types::ObjectId;
 use skep_base::types::duration::short_duration;
 use skep_base::types::workload::backup::{Cause, Fault};
@@ -89,7 +89,9 @@ impl Pause {
         if !pause.running.is_empty() {
             let until_ms = began_ms.saturating_add(longest_ms);
             let tasks: Vec<_> = pause.running.iter().map(|(task, _)| *task).collect();
-            let guard = pause.guard.insert(Guard::start(until_ms).map_err(|why| Fault::new(Cause::Writer, why))?);
+            let guard = pause
+                .guard
+                .insert(Guard::start(until_ms).map_err(|error| Fault::new(Cause::Writer, error.to_string()))?);
             let guard_id = procfs::stat(guard.pid).map(|stat| stat.id);
             pause.freezer.begin(&tasks, until_ms, guard_id).map_err(|error| failed(&error))?;
             pause.freeze()?;
@@ -201,7 +203,7 @@ impl Pause {
 
     /// Returns what the next round must freeze of one task. If the task has a cgroup, that is the cgroup. Without a
     /// cgroup, it is each unfrozen process of the task that has no unfrozen parent in the task.
-    fn next_to_freeze(&self, task: ObjectId, target: &Target) -> Result<Vec<Handle>, String> {
+    fn next_to_freeze(&self, task: ObjectId, target: &Target) -> io::Result<Vec<Handle>> {
         let is_unfrozen = |handle: &Handle| !self.frozen.contains(handle) && !self.found_frozen.contains(handle);
         if let Some(cgroup) = Handle::of_cgroup(target.pid()?, &target.cgroup_name) {
             return Ok(if is_unfrozen(&cgroup) { vec![cgroup] } else { Vec::new() });
@@ -220,7 +222,7 @@ impl Pause {
         let mut handles = Vec::new();
         for process in &unfrozen_processes {
             if is_forbidden_to_signal(process.id.pid) {
-                return Err("it has a process of another user, and the node has no root".to_owned());
+                bail!("it has a process of another user, and the node has no root");
             }
             let has_unfrozen_parent = unfrozen_processes.iter().any(|other| other.id.pid == process.parent);
             if !has_unfrozen_parent {
@@ -246,15 +248,15 @@ impl Drop for Pause {
 impl Guard {
     /// Starts the guard process. It runs outside the shim's systemd unit, so that it survives a `systemctl kill` of
     /// that unit.
-    fn start(until_ms: u64) -> Result<Self, String> {
+    fn start(until_ms: u64) -> io::Result<Self> {
         // The guard's standard input is a pipe, which closes when this process dies. Both of the guard's outputs go to
         // this process's standard error.
         let open_stdio = || {
             let (reader, writer) = io::pipe()?;
             let clone_stderr = || io::stderr().as_fd().try_clone_to_owned();
-            Ok((writer, [reader.into(), clone_stderr()?, clone_stderr()?]))
+            io::Result::Ok((writer, [reader.into(), clone_stderr()?, clone_stderr()?]))
         };
-        let (pipe, stdio) = open_stdio().map_err(cannot::<io::Error>("start the guard of the pause"))?;
+        let (pipe, stdio) = open_stdio().context("cannot start the guard of the pause")?;
 
         let environment = Environment { dir: ".".into(), ..Environment::default() };
         let command = helper_command(&["thaw", &until_ms.to_string()]);
@@ -336,14 +338,17 @@ fn members(task: ObjectId, target: &Target) -> BTreeSet<i32> {
     pids
 }
 
-fn cannot_freeze(task: ObjectId, why: &str) -> Fault {
+fn cannot_freeze(task: ObjectId, why: &io::Error) -> Fault {
     Fault::new(Cause::Writer, format!("cannot freeze task {task}: {why}"))
         .with_hint("set the service's label skep.backup to stop, or set skep.backup.dump and skep.backup.load")
 }
 
 fn failed(error: &io::Error) -> Fault {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-    Fault::new(if is_full { Cause::DiskFull } else { Cause::Writer }, cannot_write("freeze the tasks", error))
+    Fault::new(
+        if is_full { Cause::DiskFull } else { Cause::Writer },
+        cannot_write("freeze the tasks", error).to_string(),
+    )
 }
 
 const FREEZE_POLL: Duration = Duration::from_millis(1);

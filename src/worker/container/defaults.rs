@@ -1,5 +1,6 @@
 //! Completes the description of a container from its image, by Docker's rules. No I/O.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ pub fn apply(
     image: &ImageConfig,
     hostname: &str,
     ignored: &mut Ignored,
-) -> Result<Description, String> {
+) -> io::Result<Description> {
     for (field, default) in [
         (&mut own.hostname, hostname),
         (&mut own.user, &image.user),
@@ -42,14 +43,14 @@ pub fn apply(
         own.entrypoint.clear();
     }
     if own.entrypoint.is_empty() && own.args.is_empty() {
-        return Err("neither the service nor its image has a command".to_owned());
+        bail!("neither the service nor its image has a command");
     }
     let standard = [format!("PATH={DEFAULT_PATH}"), format!("HOSTNAME={}", own.hostname)];
     let standard = standard.into_iter().chain(own.tty.then(|| "TERM=xterm".to_owned()));
     own.env = environment(standard.chain(image.env.clone()).chain(own.env));
     own.labels = image.labels.clone().into_iter().chain(own.labels).collect();
     if image.volumes.len() > MAX_VOLUMES {
-        return Err(format!("the image declares {} volumes, and the limit is {MAX_VOLUMES}", image.volumes.len()));
+        bail!("the image declares {} volumes, and the limit is {MAX_VOLUMES}", image.volumes.len());
     }
     let mut has_reserved = false;
     for target in image.volumes.iter().map(|path| clean(&format!("/{path}"))) {
@@ -88,18 +89,18 @@ pub fn paced(mut check: HealthCheck, spec: &ContainerSpec) -> HealthCheck {
 }
 
 /// A container keeps as much of its log as on an engine.
-pub fn rotation(driver: Option<&Driver>) -> Result<Option<Rotation>, String> {
+pub fn rotation(driver: Option<&Driver>) -> io::Result<Option<Rotation>> {
     let mut driver = driver.cloned().unwrap_or_default();
     if !LOG_DRIVERS.contains(&driver.name.as_str()) {
-        return Err(format!(
+        bail!(
             "the log driver {:.80} needs a node with Docker; built-in containers have json-file, local, journald and none",
             driver.name
-        ));
+        );
     }
     for (option, default) in [("max-size", "10m"), ("max-file", "3")] {
         driver.options.entry(option.to_owned()).or_insert_with(|| default.to_owned());
     }
-    Rotation::of(Some(&driver))
+    Rotation::of(Some(&driver)).map_err(io::Error::other)
 }
 
 /// 64 hexadecimal digits, as tools for Docker expect.
@@ -137,9 +138,9 @@ mod tests {
             let mut ignored = Ignored(Vec::new());
             apply(Description::default(), &image, "h", &mut ignored).map(|it| (it.mounts.len(), ignored.0.len()))
         };
-        assert_eq!(check(&["data", "/devices"]), Ok((2, 0)));
-        assert_eq!(check(&["/", "dev", "/a/../../proc/", "/sys/fs/cgroup", "/dev/pts"]), Ok((0, 1)));
-        assert!(check(&["/data"; 33]).unwrap_err().contains("declares 33 volumes"));
+        assert_eq!(check(&["data", "/devices"]).unwrap(), (2, 0));
+        assert_eq!(check(&["/", "dev", "/a/../../proc/", "/sys/fs/cgroup", "/dev/pts"]).unwrap(), (0, 1));
+        assert!(check(&["/data"; 33]).unwrap_err().to_string().contains("declares 33 volumes"));
     }
 
     #[test]

@@ -183,6 +183,7 @@ fn advance(shared: &Arc<Shared>, launch: Arc<Launch>, starts: &Pool) {
     };
     let fetch =
         known.map_or_else(|| start::check(&launch.task).map(|spec| shared.images.fetch(&launch.task, spec)), Ok);
+    let fetch = fetch.map_err(|error| error.to_string());
     let mut table = shared.table();
     let Some(entry) = table.entries.get_mut(&id).filter(|entry| matches!(entry.stage, Stage::Fetching(..))) else {
         return;

@@ -1,12 +1,13 @@
 //! Gets images for tasks. Tasks that need the same image at the same time share one pull.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use crate::executor::NodeInfo;
 use crate::executor::pool::{Limits, Pool};
-use crate::image::{LayerJob, Layers, Lease, Store};
+use crate::image::{LayerJob, Layers, Lease, Store, decode_error};
 use crate::oci::bundle::IMAGES_DIR;
 use crate::oci::job::Job;
 use crate::shim::ShimHandle;
@@ -147,8 +148,8 @@ impl Fetch {
 }
 
 impl Layers for ShimHandle {
-    fn run(&self, job: &LayerJob) -> Result<u64, String> {
-        self.run_job(&Job::Layer(job.clone()))
+    fn run(&self, job: &LayerJob) -> io::Result<u64> {
+        self.run_job(&Job::Layer(job.clone())).map_err(decode_error)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Keeps the shim's [`NetworkState`] in step with the node's overlays and containers, and plans each container's names.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Mutex;
@@ -21,6 +22,7 @@ use crate::oci::bundle::{NetworkPlan, Plan};
 use crate::shim::ShimHandle;
 use crate::shim::layout::Layout;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::Context as _;
 use skep_base::sys::mutex::lock;
 use skep_base::types::ObjectId;
 use skep_base::types::labels::DNS_SELF;
@@ -70,7 +72,7 @@ impl Networks {
     }
 
     /// Returns when the task has its namespace, with routes, ports and names.
-    pub fn join(&self, task: &Task, description: &Description, ports: Vec<Binding>) -> Result<NetworkPlan, String> {
+    pub fn join(&self, task: &Task, description: &Description, ports: Vec<Binding>) -> io::Result<NetworkPlan> {
         let of_host = host_resolver();
         let mut foreign = routes::destinations(&routes::routing_table());
         foreign.extend(of_host.nameservers.iter().filter_map(|it| it.parse::<Ipv4Addr>().ok()).map(Ipv4Net::from));
@@ -78,7 +80,7 @@ impl Networks {
         let errors = self.send()?;
         let mut ids = overlays_of(task).map(|attachment| attachment.network_id).chain([task.id]);
         if let Some(error) = ids.find_map(|id| errors.get(&id)) {
-            return Err(format!("cannot set up its network: {error}"));
+            bail!("cannot set up its network: {error}");
         }
         let is_cut_off = lock(&self.wanted).cut_off.contains(&task.id);
         if is_cut_off {
@@ -104,7 +106,7 @@ impl Networks {
     }
 
     /// Returns the shim's errors.
-    pub fn send(&self) -> Result<NetworkErrors, String> {
+    pub fn send(&self) -> io::Result<NetworkErrors> {
         let mut sent = lock(&self.sent);
         let repeats = self.must_repeat.swap(false, Ordering::SeqCst);
         sent.set(&lock(&self.wanted), repeats);
@@ -120,7 +122,7 @@ fn add(
     ports: Vec<Binding>,
     of_host: ResolvConf,
     mut foreign: Vec<Ipv4Net>,
-) -> Result<NetworkPlan, String> {
+) -> io::Result<NetworkPlan> {
     let namespace = Some(namespace_path(state.node, task.id));
     let mut plan = NetworkPlan { namespace, ports: ports.clone(), ..NetworkPlan::default() };
     let mut sandbox = Sandbox { ports, ..Sandbox::default() };
@@ -129,7 +131,7 @@ fn add(
     for attachment in overlays_of(task) {
         let overlay = state.overlays.iter().find(|overlay| overlay.id == attachment.network_id);
         let address = attachment.addresses.first().and_then(|text| parse_address(text));
-        let (overlay, address) = overlay.zip(address).ok_or("the node is no longer on one of the task's networks")?;
+        let (overlay, address) = overlay.zip(address).context("the node is no longer on one of the task's networks")?;
         sandbox.overlays.push((overlay.id, address));
         plan.overlays.push((overlay.name.clone(), attachment.clone()));
         foreign.push(overlay.net());

@@ -1,6 +1,7 @@
 //! Prepares a task whose image is there, and hands it to the shim.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::oci::emptied;
 use crate::oci::job::Job;
 use crate::oci::volumes::{self, Volumes};
 use crate::shim::{self, Answer, ApiTarget, Call, JournalFields, Needs, Reservation, layout};
+use skep_base::sys::error::Context as _;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::labels::{DRAIN, KEEPS_UNHEALTHY};
@@ -36,14 +38,14 @@ use skep_base::types::workload::volumes::{check_not_vanished, existing_names};
 use skep_base::types::workload::wording::sentences;
 
 /// The task's spec, unless it asks for what only an engine has. It is checked before the image is pulled.
-pub fn check(task: &Task) -> Result<&ContainerSpec, String> {
-    let spec = task.spec.container().ok_or("a standalone container needs a node with Docker")?;
+pub fn check(task: &Task) -> io::Result<&ContainerSpec> {
+    let spec = task.spec.container().context("a standalone container needs a node with Docker")?;
     container::check(spec)?;
-    check_ulimits(&spec.ulimits)?;
+    check_ulimits(&spec.ulimits).map_err(io::Error::other)?;
     defaults::rotation(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?;
     for mount in &spec.mounts {
         if let MountKind::Volume(volume) = &mount.kind {
-            volumes::options_of(volume).map_err(|why| format!("mount {}: {why}", mount.target))?;
+            volumes::options_of(volume).context(format!("mount {}", mount.target))?;
         }
     }
     Ok(spec)
@@ -70,7 +72,7 @@ pub fn run(shared: &Shared, launch: &Launch, image: &Fetched) {
             entry.plan = Some(Arc::new(spec.plan.clone()));
             shared.shim.start_container(spec);
         }
-        other => return shared.end(&mut table, id, other.and_then(Result::err)),
+        other => return shared.end(&mut table, id, other.and_then(Result::err).map(|error| error.to_string())),
     }
     drop(table);
     shared.wait_until(SHIM_TIMEOUT, |table| {
@@ -78,11 +80,7 @@ pub fn run(shared: &Shared, launch: &Launch, image: &Fetched) {
     });
 }
 
-fn prepare(
-    shared: &Shared,
-    launch: &Launch,
-    Fetched { image, warning }: &Fetched,
-) -> Result<shim::ContainerSpec, String> {
+fn prepare(shared: &Shared, launch: &Launch, Fetched { image, warning }: &Fetched) -> io::Result<shim::ContainerSpec> {
     let task = &launch.task;
     let node = &shared.node;
     let (spec, given_volumes) = given_volumes::name(launch, check(task)?, &image.config.volumes);
@@ -94,7 +92,7 @@ fn prepare(
     let is_on_host = !has_overlays && !task.networks.is_empty();
     let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
     let all_volumes = Volumes::of(&node.data_dir);
-    let is_only_there = |name: &str| Ok::<_, String>(!all_volumes.is_whole(name)? && engine_has_volume(shared, name));
+    let is_only_there = |name: &str| io::Result::Ok(!all_volumes.is_whole(name)? && engine_has_volume(shared, name));
     check_other_store(task, &node.hostname, is_only_there)?;
     check_not_vanished(task, |name| all_volumes.is_whole(name))?;
     for name in existing_names(task) {
@@ -174,7 +172,7 @@ fn engine_has_volume(shared: &Shared, name: &str) -> bool {
 }
 
 /// Chosen again after its package was removed.
-fn runtime(shared: &Shared) -> Result<PathBuf, String> {
+fn runtime(shared: &Shared) -> io::Result<PathBuf> {
     let mut chosen = lock(&shared.runtime);
     if let Some(runtime) = chosen.clone().filter(|runtime| runtime.exists()) {
         return Ok(runtime);
@@ -197,11 +195,7 @@ fn ignored(task: &Task, spec: &ContainerSpec, mut ignored: Ignored) -> Ignored {
 }
 
 /// Returns the driver of each named volume that exists.
-fn inspect_volumes(
-    all: &Volumes,
-    spec: &ContainerSpec,
-    ignored: &mut Ignored,
-) -> Result<BTreeMap<String, Driver>, String> {
+fn inspect_volumes(all: &Volumes, spec: &ContainerSpec, ignored: &mut Ignored) -> io::Result<BTreeMap<String, Driver>> {
     let mut drivers = BTreeMap::new();
     for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
         let MountKind::Volume(wanted) = &mount.kind else { continue };
@@ -224,7 +218,7 @@ fn inspect_volumes(
     Ok(drivers)
 }
 
-fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: bool) -> Result<Reservation, String> {
+fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: bool) -> io::Result<Reservation> {
     let files = launch.secrets.iter().chain(&launch.configs);
     let access = Access::of_task(&launch.task);
     let api = || ApiTarget::new(shared.api_socket.clone(), None, access);
@@ -245,9 +239,9 @@ fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: b
         return Ok(Reservation::default());
     }
     match shared.shim.call(Call::Reserve(launch.task.id, needs), SHIM_TIMEOUT)? {
-        Answer::Reserved(it) if it.firewalled != firewalled => Err(container::SHIM_LACKS_FIREWALL.to_owned()),
+        Answer::Reserved(it) if it.firewalled != firewalled => bail!("{}", container::SHIM_LACKS_FIREWALL),
         Answer::Reserved(reservation) => reservation.check_access(access).map(|()| reservation),
-        answer => Err(format!("the shim answers {answer:?} to a reservation")),
+        answer => bail!("the shim answers {answer:?} to a reservation"),
     }
 }
 

@@ -176,7 +176,7 @@ impl Shared {
     /// Tells the task manager when a program that was missing has been installed.
     pub fn recheck_requirements(&self) {
         let mut table = self.table();
-        if table.is_connected && table.missing.is_some() && table.missing != runtime::check_requirements().err() {
+        if table.is_connected && table.missing.is_some() && table.missing != missing_requirement() {
             self.report_readiness(&mut table);
         }
     }
@@ -232,8 +232,8 @@ impl Shared {
     /// A node that has containers stays ready, because an executor that is not gets no order to stop them.
     fn report_readiness(&self, table: &mut Table) {
         let has_containers = table.entries.values().any(|entry| matches!(entry.stage, Stage::Sent));
-        table.missing = if has_containers { None } else { runtime::check_requirements().err() };
-        let state = runtime::check_requirements().map(|()| BUILTIN.to_owned());
+        table.missing = if has_containers { None } else { missing_requirement() };
+        let state = runtime::check_requirements().map(|()| BUILTIN.to_owned()).map_err(|error| error.to_string());
         choice::save_state(&self.node.data_dir, &state)
             .unwrap_or_else(|error| debug!("cannot save the state: {error}"));
         let known = table.entries.iter().filter(|(_, entry)| !entry.is_removed);
@@ -302,4 +302,8 @@ impl ContainerObserver for Shared {
         }
         table.is_connected = false;
     }
+}
+
+fn missing_requirement() -> Option<String> {
+    runtime::check_requirements().err().map(|error| error.to_string())
 }

@@ -39,7 +39,7 @@ pub struct Container {
 pub enum RemoveError {
     /// By the tasks with these names.
     InUse(Vec<String>),
-    Failed(String),
+    Failed(io::Error),
 }
 
 impl ContainerHandle {
@@ -93,7 +93,7 @@ impl ContainerView {
         self.0.shim.logs(task, from, limit_bytes)
     }
 
-    pub fn signal(&self, plan: &Plan, signal: i32) -> Result<(), String> {
+    pub fn signal(&self, plan: &Plan, signal: i32) -> io::Result<()> {
         self.0.table().events.add(plan, "kill", Some(("signal", signal.to_string())));
         self.0.shim.run_job(&Job::Signal(plan.task, signal))
     }
@@ -123,7 +123,7 @@ impl ContainerView {
         let mut all_users = users(&table, name);
         all_users.extend(processes);
         if !table.is_connected {
-            return Err(RemoveError::Failed("the node's shim does not answer".to_owned()));
+            return Err(RemoveError::Failed(io::Error::other("the node's shim does not answer")));
         }
         if !all_users.is_empty() {
             return Err(RemoveError::InUse(all_users));

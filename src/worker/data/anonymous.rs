@@ -17,9 +17,9 @@ use crate::executor::volumes::STACK_LABEL;
 use crate::oci::bundle::{ANONYMOUS_VOLUMES, Bundle, Plan, VOLUMES_DIR};
 use crate::oci::copy_up::copy_volume;
 use crate::oci::host_paths::is_empty;
-use crate::oci::paths::cannot;
 use crate::shim::layout::Layout;
 use crate::shim::{self, Record};
+use skep_base::sys::error::Context as _;
 use skep_base::sys::files::{RealDisk, replace};
 use skep_base::sys::tree;
 use skep_base::types::labels::DISPOSABLE_VOLUMES;
@@ -138,50 +138,51 @@ fn has_data(source: &Storage<'_>) -> bool {
 /// Gives the data of an anonymous volume to a named volume, and creates that volume if necessary.
 ///
 /// Does nothing if the named volume has already adopted this data. Fails if it has other data, or is in use.
-pub fn adopt(stores: &Stores, adoption: &Adoption) -> Result<(), String> {
+pub fn adopt(stores: &Stores, adoption: &Adoption) -> io::Result<()> {
     let Adoption { volume: wanted, name, .. } = adoption;
     let store = stores.of_tasks(false);
-    let _lock = lock(&stores.data_dir).map_err(failed(adoption))?;
+    let _lock = lock(&stores.data_dir).context(failed(adoption))?;
     if let Some(existing) = store.find(name)? {
         let dir = directory(&existing)?;
         if has_adopted(dir, wanted) {
             return Ok(());
         }
         if !is_empty(dir) {
-            return Err(format!("volume {name} already has data, which is kept"));
+            bail!("volume {name} already has data, which is kept");
         }
         if let Some(user) = user_of(stores, store, name) {
-            return Err(format!("{user} uses volume {name}"));
+            bail!("{user} uses volume {name}");
         }
     }
 
     let is_wanted =
         |found: &Anonymous| found.volume.container == wanted.container && found.volume.target == wanted.target;
-    let found = list(stores).into_iter().find(is_wanted).ok_or_else(|| {
-        format!("container {:.12} is gone, or has no volume without a name at {}", wanted.container, wanted.target)
-    })?;
+    let found = list(stores).into_iter().find(is_wanted).context(format!(
+        "container {:.12} is gone, or has no volume without a name at {}",
+        wanted.container, wanted.target
+    ))?;
     let (from, generated_name) = match found.source {
         Storage::Directory(dir) => return create_with(stores, adoption, &dir),
         Storage::Volume(from, generated_name) => (from, generated_name),
     };
-    let source = from.find(generated_name)?.ok_or_else(|| format!("volume {generated_name} is gone"))?;
+    let source = from.find(generated_name)?.context(format!("volume {generated_name} is gone"))?;
     if !found.volume.is_task {
         return adopt_copy(stores, adoption, &source);
     }
     let dir = directory(&source)?;
     create_with(stores, adoption, dir)?;
     // The engine deletes this directory with the container, and expects it to be there.
-    fs::create_dir(dir).map_err(failed(adoption))
+    fs::create_dir(dir).context(failed(adoption))
 }
 
 /// Copies the volume of a Compose container, and gives the copy to the named volume. Fails if the container runs before
 /// or after the copying.
-fn adopt_copy(stores: &Stores, adoption: &Adoption, source: &Located<'_>) -> Result<(), String> {
+fn adopt_copy(stores: &Stores, adoption: &Adoption, source: &Located<'_>) -> io::Result<()> {
     let dir = directory(source)?;
     let check_stopped = |store: &Store| match user_of(stores, store, &source.name) {
         Some(user) => {
             let target = &adoption.volume.target;
-            Err(format!("{user} runs, and a copy of its data at {target} could be corrupt; stop it first"))
+            bail!("{user} runs, and a copy of its data at {target} could be corrupt; stop it first")
         }
         None => Ok(()),
     };
@@ -192,8 +193,8 @@ fn adopt_copy(stores: &Stores, adoption: &Adoption, source: &Located<'_>) -> Res
         StoreKind::Engine(_) | StoreKind::Directory(_) => dir.with_file_name(STAGING),
     };
     let copy = || {
-        tree::remove(&staging).map_err(failed(adoption))?;
-        copy_volume(dir, &staging).map_err(failed(adoption))?;
+        tree::remove(&staging).context(failed(adoption))?;
+        copy_volume(dir, &staging).context(failed(adoption))?;
         // Opening the store again lists its containers as they are now.
         check_stopped(&Store::open(source.store.kind.clone())?)?;
         // The named volume is created last. Otherwise an interrupted copy would leave an empty volume that looks new.
@@ -203,10 +204,10 @@ fn adopt_copy(stores: &Stores, adoption: &Adoption, source: &Located<'_>) -> Res
 }
 
 /// Creates the named volume if it does not exist, and makes the directory `source` its data.
-fn create_with(stores: &Stores, adoption: &Adoption, source: &Path) -> Result<(), String> {
+fn create_with(stores: &Stores, adoption: &Adoption, source: &Path) -> io::Result<()> {
     let settings = Settings { labels: adoption.labels.clone(), ..Settings::default() };
     let volume = stores.of_tasks(false).find_or_create(&adoption.name, &settings, &stores.data_dir)?;
-    install(source, directory(&volume)?, &adoption.volume).map_err(failed(adoption))
+    install(source, directory(&volume)?, &adoption.volume).context(failed(adoption))
 }
 
 /// Renames `source` to `target`. It first writes a receipt: a file beside `target` that says where the data came from.
@@ -230,10 +231,9 @@ fn has_adopted(dir: &Path, volume: &AnonymousVolume) -> bool {
     receipt(volume, dir).is_ok_and(|expected| expected == saved)
 }
 
-/// Returns a function that turns an I/O error into the message of a failed adoption.
-fn failed(adoption: &Adoption) -> impl Fn(io::Error) -> String {
-    let attempt = format!("give the data at {} to volume {}", adoption.volume.target, adoption.name);
-    move |error| cannot(&attempt)(error)
+/// Returns the start of the message of a failed adoption.
+fn failed(adoption: &Adoption) -> String {
+    format!("cannot give the data at {} to volume {}", adoption.volume.target, adoption.name)
 }
 
 /// Returns the contents of the file `RECEIPT`, which records that `dir` has the data of `volume`.
@@ -250,10 +250,10 @@ fn lock(data_dir: &Path) -> io::Result<File> {
 }
 
 /// Returns the data directory of a plain volume, and fails for any other volume.
-fn directory<'a>(volume: &'a Located<'_>) -> Result<&'a Path, String> {
+fn directory<'a>(volume: &'a Located<'_>) -> io::Result<&'a Path> {
     match &volume.backing {
         Backing::Directory(dir) => Ok(dir),
-        _ => Err(format!("volume {} has a driver or options, so its data must be copied by hand", volume.name)),
+        _ => bail!("volume {} has a driver or options, so its data must be copied by hand", volume.name),
     }
 }
 

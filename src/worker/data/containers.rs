@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use crate::docker::Engine;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::survey::WritingContainer;
 
 #[derive(Clone, Debug, Default)]
@@ -41,9 +43,9 @@ impl Container {
 }
 
 /// Returns all containers of a running engine, including the stopped ones.
-pub fn of_engine(engine: &Engine) -> Result<Vec<Container>, String> {
+pub fn of_engine(engine: &Engine) -> io::Result<Vec<Container>> {
     let listed = engine.call("GET", "/containers/json?all=1", None);
-    let listed = listed.map_err(|error| format!("cannot list the containers of {}: {error}", engine.name))?;
+    let listed = listed.context(format!("cannot list the containers of {}", engine.name))?;
     Ok(listed.as_array().into_iter().flatten().map(parse_listed).collect())
 }
 

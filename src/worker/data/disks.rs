@@ -1,6 +1,7 @@
 //! Finds the file systems that a node depends on, and measures them. It needs no privilege, and starts no program.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,7 @@ pub type Directories = Vec<(Content, PathBuf)>;
 
 /// Returns the directories that the node depends on, with their links resolved. Those that are missing or on a network
 /// file system are left out. `on_error` is called for each directory that this process may not look at.
-pub fn directories(data_dir: &Path, on_error: impl Fn(String)) -> Directories {
+pub fn directories(data_dir: &Path, on_error: impl Fn(io::Error)) -> Directories {
     let mounts = MountTable::load();
     let resolve_local = |(content, path): (Content, PathBuf)| {
         let resolved = mounts.follow(&path).map_err(&on_error).ok()?;

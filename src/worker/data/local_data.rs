@@ -2,6 +2,7 @@
 //! it, and the location in which a copy of it can be made.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, StatxFlags};
@@ -12,10 +13,10 @@ use super::stores::{Backing, Store, StoreKind, Stores};
 use super::unlisted::is_mounted_writable;
 use crate::oci::bundle::VOLUMES_DIR;
 use crate::oci::host_paths::{INNER_COPY_PREFIX, Resolved, UNFINISHED_EXCHANGE, is_empty};
-use crate::oci::paths::cannot;
 use crate::oci::volumes::{Volumes, usage};
 use crate::shim;
 use skep_base::http::encode_path;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::order::Order as _;
 use skep_base::types::workload::survey::WritingContainer;
 use skep_base::types::workload::volumes::path_of;
@@ -44,7 +45,7 @@ pub struct LocalCopy<'a> {
 
 impl<'a> LocalData<'a> {
     /// Looks for the subject in all stores. Fails if its data is not in a local directory or file.
-    pub fn find(stores: &'a Stores, subject: &'a Subject) -> Result<Self, String> {
+    pub fn find(stores: &'a Stores, subject: &'a Subject) -> io::Result<Self> {
         copies::protect_all(&stores.data_dir);
         let mut found = Self { stores, subject, mounted: None, others: Vec::new() };
         let used = stores.of_tasks(subject.is_of_process);
@@ -61,8 +62,8 @@ impl<'a> LocalData<'a> {
                     let settings = Settings { labels, options: copy.options };
                     found.at_path(&device)?.map(|at_device| LocalCopy { settings, writers, ..at_device })
                 }
-                Backing::Mounted => return Err("its options name a file system of its own; copy that by hand".into()),
-                Backing::Remote => return Err("its data is on a file server, or in the care of a plugin".into()),
+                Backing::Mounted => bail!("its options name a file system of its own; copy that by hand"),
+                Backing::Remote => bail!("its data is on a file server, or in the care of a plugin"),
             };
             if std::ptr::eq(store, used) {
                 found.mounted = local;
@@ -90,13 +91,13 @@ impl<'a> LocalData<'a> {
     }
 
     /// Describes one of the copies. Its size is measured only if `measures` is set, because that reads the whole tree.
-    pub fn describe(&self, local: &LocalCopy<'_>, measures: bool) -> Result<CopyDetails, String> {
+    pub fn describe(&self, local: &LocalCopy<'_>, measures: bool) -> io::Result<CopyDetails> {
         let inner_mount = self.inner_mount(local);
         let mut size_bytes = 0;
         if measures {
             // If nothing is mounted inside, a directory on another device is a subvolume, and counts as data.
             let measured = usage(&local.path, inner_mount.is_none());
-            size_bytes = measured.map_err(cannot(&format!("measure {}", local.path.display())))?;
+            size_bytes = measured.context(format!("cannot measure {}", local.path.display()))?;
         }
         let is_own = local.store.is_some_and(|store| matches!(store.kind, StoreKind::Own(_)));
         let has_process = is_own && !shim::processes_with_volume(&self.stores.data_dir, &self.subject.name).is_empty();
@@ -115,15 +116,15 @@ impl<'a> LocalData<'a> {
     }
 
     /// Returns how file owners are mapped in the store that the subject's tasks use.
-    pub fn owners(&self) -> Result<Owners, String> {
+    pub fn owners(&self) -> io::Result<Owners> {
         owners_in(self.stores.of_tasks(self.subject.is_of_process))
     }
 
     /// Fails if a file system is mounted inside one of the copies. A rename would carry that mount into the replaced
     /// copy.
-    pub fn check_no_inner_mount(&self) -> Result<(), String> {
+    pub fn check_no_inner_mount(&self) -> io::Result<()> {
         match self.all().find_map(|local| self.inner_mount(local)) {
-            Some(point) => Err(format!("a file system is mounted at {point}; unmount it first")),
+            Some(point) => bail!("a file system is mounted at {point}; unmount it first"),
             None => Ok(()),
         }
     }
@@ -137,17 +138,17 @@ impl<'a> LocalData<'a> {
 
     /// Fails if a running container or task can write to one of the copies. After the data is replaced, such a writer
     /// would go on writing to the old directory.
-    pub fn check_unused(&self) -> Result<(), String> {
+    pub fn check_unused(&self) -> io::Result<()> {
         for local in self.all() {
             if self.describe(local, false)?.is_in_use {
-                return Err("a running container or task can write to it".to_owned());
+                bail!("a running container or task can write to it");
             }
         }
         Ok(())
     }
 
     /// Returns the location in which to stage the data that will replace [`Self::mounted`]. It creates nothing.
-    pub fn area(&self) -> Result<Area, String> {
+    pub fn area(&self) -> io::Result<Area> {
         if let Some(local) = &self.mounted {
             if local.path.is_dir() && is_mount_point(&local.path) {
                 return Ok(Area { dir: local.path.clone(), prefix: INNER_COPY_PREFIX.to_owned() });
@@ -163,7 +164,7 @@ impl<'a> LocalData<'a> {
     }
 
     /// Creates the volume if the tasks' store does not have it. Returns the path at which its data belongs.
-    pub fn create(&self) -> Result<PathBuf, String> {
+    pub fn create(&self) -> io::Result<PathBuf> {
         let Subject { name, is_of_process, settings } = self.subject;
         let existing = self.mounted.as_ref().map(|mounted| mounted.path.clone());
         if path_of(name).is_some()
@@ -174,25 +175,25 @@ impl<'a> LocalData<'a> {
         let volume = self.stores.of_tasks(*is_of_process).find_or_create(name, settings, &self.stores.data_dir)?;
         match volume.backing {
             Backing::Directory(path) | Backing::Bound(path) => Ok(existing.unwrap_or(path)),
-            Backing::Mounted | Backing::Remote => Err("the new volume is no directory of the node".to_owned()),
+            Backing::Mounted | Backing::Remote => bail!("the new volume is no directory of the node"),
         }
     }
 
     /// Keeps the data of a volume as a replaced copy, and removes the volume. Returns the path of the replaced copy, if
     /// there was data. If `local` is a host path, this does nothing.
-    pub fn set_aside(&self, local: &LocalCopy<'_>, copies: &Copies) -> Result<Option<PathBuf>, String> {
+    pub fn set_aside(&self, local: &LocalCopy<'_>, copies: &Copies) -> io::Result<Option<PathBuf>> {
         let Some(store) = local.store else { return Ok(None) };
         let path = &local.path;
         let name = &self.subject.name;
-        let failed = format!("set {} aside", path.display());
-        let kept = copies.set_aside(path, &self.area_of(local)?).map_err(cannot(&failed))?;
+        let failed = format!("cannot set {} aside", path.display());
+        let kept = copies.set_aside(path, &self.area_of(local)?).context(&failed)?;
         match &store.kind {
             StoreKind::Own(data_dir) => {
                 let all = Volumes::of(data_dir);
                 all.discard(name).and_then(|()| all.delete_discarded())?;
             }
             StoreKind::Engine(engine) => {
-                fs::create_dir(path).map_err(cannot(&failed))?;
+                fs::create_dir(path).context(&failed)?;
                 // An engine refuses to delete a volume that a stopped container uses. The volume then stays, and is
                 // empty.
                 let _ = engine.call("DELETE", &format!("/volumes/{}", encode_path(name)), None);
@@ -209,13 +210,13 @@ impl<'a> LocalData<'a> {
     }
 
     /// Returns a location for staged and replaced data on the same file system as this copy, so that a rename works.
-    fn area_of(&self, LocalCopy { path, store, .. }: &LocalCopy<'_>) -> Result<Area, String> {
+    fn area_of(&self, LocalCopy { path, store, .. }: &LocalCopy<'_>) -> io::Result<Area> {
         if is_mount_point(path) {
-            return Err(format!(
+            bail!(
                 "{} is a mount point, which cannot be replaced; mount the disk above it, or put the data into a new volume \
                  (with --as in a restore) and copy it by hand",
                 path.display()
-            ));
+            );
         }
         // The data of a volume is in `volumes/NAME/_data`.
         match (store, path.ancestors().nth(2)) {
@@ -225,18 +226,18 @@ impl<'a> LocalData<'a> {
     }
 
     /// Returns the copy at a user's path, or `None` if the path does not exist.
-    fn at_path(&self, path: &Path) -> Result<Option<LocalCopy<'a>>, String> {
+    fn at_path(&self, path: &Path) -> io::Result<Option<LocalCopy<'a>>> {
         if self.stores.mounts.has_forbidden_link(path) {
-            return Err(link_refusal(&path.to_string_lossy()));
+            return Err(io::Error::other(link_refusal(&path.to_string_lossy())));
         }
         match self.stores.mounts.follow(path)? {
             Resolved::Missing => Ok(None),
-            Resolved::Remote => Err(format!("{} is on a network file system", path.display())),
+            Resolved::Remote => bail!("{} is on a network file system", path.display()),
             Resolved::Local(path, file) if file.is_dir() || file.is_file() => {
                 let writers = self.stores.writers_of_path(&path);
                 Ok(Some(LocalCopy { path, store: None, settings: Settings::default(), writers }))
             }
-            Resolved::Local(..) => Err(format!("{} is neither a directory nor a file", path.display())),
+            Resolved::Local(..) => bail!("{} is neither a directory nor a file", path.display()),
         }
     }
 }
@@ -265,12 +266,12 @@ impl BackupSource {
     ///
     /// It prefers a copy that has data. A task may have created an empty volume in one store, while the data is in the
     /// node's other store.
-    pub fn find(stores: &Stores, subject: &Subject) -> Result<Option<Self>, String> {
+    pub fn find(stores: &Stores, subject: &Subject) -> io::Result<Option<Self>> {
         let found = LocalData::find(stores, subject)?;
         let Some(local) = found.all().min_by_key(|it| is_empty(&it.path)) else { return Ok(None) };
         let path = match local.path.canonicalize() {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            path => path.map_err(cannot(&format!("read {}", local.path.display())))?,
+            path => path.context(format!("cannot read {}", local.path.display()))?,
         };
         if path.join(UNFINISHED_EXCHANGE).exists() {
             return Ok(None);
@@ -286,11 +287,11 @@ impl BackupSource {
 }
 
 /// Returns the directory that contains the store's directory `volumes`.
-fn root_of(store: &Store) -> Result<PathBuf, String> {
+fn root_of(store: &Store) -> io::Result<PathBuf> {
     match &store.kind {
         StoreKind::Own(root) | StoreKind::Directory(root) => Ok(root.clone()),
         StoreKind::Engine(engine) => {
-            let info = engine.call("GET", "/info", None).map_err(|error| error.to_string())?;
+            let info = engine.call("GET", "/info", None)?;
             Ok(text(&info["DockerRootDir"]).into())
         }
     }
@@ -298,7 +299,7 @@ fn root_of(store: &Store) -> Result<PathBuf, String> {
 
 /// Returns how file owners are mapped in a store. With `userns-remap`, Docker names its data directory after the uid
 /// and the gid of a container's root user, such as `100000.100000` (`setupDaemonRoot` in moby).
-fn owners_in(store: &Store) -> Result<Owners, String> {
+fn owners_in(store: &Store) -> io::Result<Owners> {
     if let StoreKind::Own(_) = store.kind {
         return Ok(if rustix::process::geteuid().is_root() { Owners::Same } else { Owners::NodeUser });
     }
@@ -314,9 +315,9 @@ fn is_mount_point(path: &Path) -> bool {
 }
 
 /// Returns a location for copies next to `path`. For `/srv/data`, a copy goes into `/srv/.data.skep-ID`.
-pub fn beside(path: &Path) -> Result<Area, String> {
+pub fn beside(path: &Path) -> io::Result<Area> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(format!("{} has no name", path.display()));
+        bail!("{} has no name", path.display());
     };
     Ok(Area { dir: dir.to_owned(), prefix: format!(".{:.50}.skep-", name.to_string_lossy()) })
 }
@@ -325,7 +326,7 @@ pub fn beside(path: &Path) -> Result<Area, String> {
 ///
 /// Docker treats every directory in `volumes` as a volume (`New` in moby's `volume/local/local.go`). So an engine's
 /// copies go next to `volumes`. They go inside `volumes` only if that directory is a file system of its own.
-fn in_store(store: &Store, volumes: &Path, contents: &Path) -> Result<Area, String> {
+fn in_store(store: &Store, volumes: &Path, contents: &Path) -> io::Result<Area> {
     let candidates = match &store.kind {
         StoreKind::Own(data_dir) => vec![records_dir(data_dir)],
         _ => vec![volumes.with_file_name("skep-copies"), volumes.join(COPIES_AS_VOLUME)],
@@ -335,7 +336,7 @@ fn in_store(store: &Store, volumes: &Path, contents: &Path) -> Result<Area, Stri
             return Ok(Area { dir, prefix: String::new() });
         }
     }
-    Err(format!("{} is on another file system than its store", contents.display()))
+    bail!("{} is on another file system than its store", contents.display())
 }
 
 /// The mount and the device of a path. A rename works only between paths with the same mount and the same device.

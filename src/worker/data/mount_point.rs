@@ -73,7 +73,7 @@ mod tests {
             fs::create_dir_all(at(dir)).unwrap();
         }
         fs::write(at(UNFINISHED_EXCHANGE), "").unwrap();
-        assert_eq!(MountTable::parse("").survey(point.path()), Ok(None));
+        assert_eq!(MountTable::parse("").survey(point.path()).unwrap(), None);
         exchange(&at(".skep-copy-1/new"), point.path(), &at(".skep-copy-1/old")).unwrap();
         let found = ["restored", "lost+found", ".skep-copy-1/old/former", "former"].map(|path| at(path).exists());
         assert_eq!(found, [true, true, true, false]);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,9 +17,9 @@ use crate::executor::volumes::STACK_LABEL;
 use crate::linux::procfs;
 use crate::oci::emptied;
 use crate::oci::host_paths::{MountTable, Resolved, is_network_file_system};
-use crate::oci::paths::cannot;
 use crate::oci::volumes::{DATA, Volumes};
 use skep_base::http::encode_path;
+use skep_base::sys::error::Context as _;
 use skep_base::types::object::{Driver, VolumeOptions};
 use skep_base::types::workload::survey::{Found, SourceKind, WritingContainer};
 use skep_base::types::workload::volumes::is_name;
@@ -81,8 +82,8 @@ pub enum Backing {
 
 impl Stores {
     /// Opens the node's stores. Fails if an engine should answer and does not.
-    pub fn open(data_dir: &Path, setup: &StoreSetup) -> Result<Self, String> {
-        let data_dir = data_dir.canonicalize().map_err(cannot("find the data directory"))?;
+    pub fn open(data_dir: &Path, setup: &StoreSetup) -> io::Result<Self> {
+        let data_dir = data_dir.canonicalize().context("cannot find the data directory")?;
         let mut all = vec![Store { kind: StoreKind::Own(data_dir.clone()), containers: Vec::new() }];
         let engine = engine_of_tasks(&data_dir, setup)?;
         let of_containers = usize::from(engine.is_some());
@@ -103,7 +104,7 @@ impl Stores {
 
     /// Returns the copy of a volume that has its data. A copy with data is preferred to an empty copy. Otherwise the
     /// copy in the store that the tasks use is preferred.
-    pub fn locate(&self, name: &str, is_process: bool) -> Result<Option<Located<'_>>, String> {
+    pub fn locate(&self, name: &str, is_process: bool) -> io::Result<Option<Located<'_>>> {
         let used = self.of_tasks(is_process);
         let mut ranked = Vec::new();
         for store in &self.all {
@@ -118,7 +119,7 @@ impl Stores {
     }
 
     /// Returns what a survey reports about a volume, or `None` if no store has it.
-    pub fn survey_volume(&self, name: &str, is_process: bool) -> Result<Option<Found>, String> {
+    pub fn survey_volume(&self, name: &str, is_process: bool) -> io::Result<Option<Found>> {
         let Some(copy) = self.locate(name, is_process)? else { return Ok(None) };
         if let (StoreKind::Engine(_), Backing::Directory(dir)) = (&copy.store.kind, &copy.backing) {
             remember_root(&self.data_dir, dir);
@@ -139,7 +140,7 @@ impl Stores {
     }
 
     /// Returns what a survey reports about a path, or `None` if the path is missing.
-    pub fn survey_path(&self, path: &Path) -> Result<Option<Found>, String> {
+    pub fn survey_path(&self, path: &Path) -> io::Result<Option<Found>> {
         let Some(found) = self.mounts.survey(path)? else { return Ok(None) };
         let writers = self.writers_of_path(found.real_path.as_deref().map_or(path, Path::new));
         Ok(Some(Found { writers, is_emptied: super::emptied::is_emptied(&self.data_dir, path), ..found }))
@@ -204,7 +205,7 @@ impl Stores {
     }
 
     /// Returns the kind of a copy and whether it is empty, as a survey reports them.
-    fn describe(&self, copy: &Located<'_>) -> Result<Found, String> {
+    fn describe(&self, copy: &Located<'_>) -> io::Result<Found> {
         let resolved = match &copy.backing {
             // Do not call `follow`. The store itself may be on a file server, and its volumes still count as local.
             Backing::Directory(dir) => {
@@ -231,7 +232,7 @@ impl Stores {
 
 impl Store {
     /// Opens a store, and lists its containers.
-    pub(super) fn open(kind: StoreKind) -> Result<Self, String> {
+    pub(super) fn open(kind: StoreKind) -> io::Result<Self> {
         let containers = match &kind {
             StoreKind::Own(_) => Vec::new(),
             StoreKind::Engine(engine) => containers::of_engine(engine)?,
@@ -241,7 +242,7 @@ impl Store {
     }
 
     /// Looks for a volume in this store.
-    pub fn find(&self, name: &str) -> Result<Option<Located<'_>>, String> {
+    pub fn find(&self, name: &str) -> io::Result<Option<Located<'_>>> {
         if !is_name(name) {
             return Ok(None);
         }
@@ -252,7 +253,7 @@ impl Store {
         }
     }
 
-    fn find_own(&self, data_dir: &Path, name: &str) -> Result<Option<Located<'_>>, String> {
+    fn find_own(&self, data_dir: &Path, name: &str) -> io::Result<Option<Located<'_>>> {
         let all = Volumes::of(data_dir);
         let data = all.dir(name)?.join(DATA);
         let is_whole = all.is_whole(name)?;
@@ -262,9 +263,9 @@ impl Store {
         }
     }
 
-    fn find_in_engine(&self, engine: &Engine, name: &str) -> Result<Option<Located<'_>>, String> {
+    fn find_in_engine(&self, engine: &Engine, name: &str) -> io::Result<Option<Located<'_>>> {
         let answer = if_found(engine.call("GET", &format!("/volumes/{}", encode_path(name)), None));
-        let answer = answer.map_err(|error| format!("cannot ask {} for volume {name}: {error}", engine.name))?;
+        let answer = answer.context(format!("cannot ask {} for volume {name}", engine.name))?;
         let Some(volume) = answer else { return Ok(None) };
         let own_labels = labels(&volume["Labels"]);
         let is_of_plugin = !matches!(volume["Driver"].as_str(), None | Some("" | "local"));
@@ -313,7 +314,7 @@ impl Store {
         name: &str,
         Settings { labels, options }: &Settings,
         data_dir: &Path,
-    ) -> Result<Located<'_>, String> {
+    ) -> io::Result<Located<'_>> {
         // This call only checks the name.
         Volumes::of(data_dir).dir(name)?;
         if let Some(found) = self.find(name)? {
@@ -326,18 +327,18 @@ impl Store {
                 let driver = Some(Driver { name: String::new(), options: options.clone() });
                 labels.remove(DATA_DIR_LABEL);
                 all.open(name, &VolumeOptions { labels, driver, ..VolumeOptions::default() })?;
-                fs::create_dir_all(all.dir(name)?.join(DATA)).map_err(cannot(&format!("create volume {name}")))?;
+                fs::create_dir_all(all.dir(name)?.join(DATA)).context(format!("cannot create volume {name}"))?;
             }
             StoreKind::Engine(engine) => {
                 // `skep uninstall --purge` recognises skep's volumes in the engine by this label.
                 labels.insert(DATA_DIR_LABEL.to_owned(), data_dir.to_string_lossy().into_owned());
                 let volume = json!({ "Name": name, "Labels": labels, "DriverOpts": options });
                 let created = engine.call("POST", "/volumes/create", Some(&volume));
-                created.map_err(|error| format!("cannot create volume {name}: {error}"))?;
+                created.context(format!("cannot create volume {name}"))?;
             }
-            StoreKind::Directory(root) => return Err(format!("the engine of {} does not run", root.display())),
+            StoreKind::Directory(root) => bail!("the engine of {} does not run", root.display()),
         }
-        self.find(name)?.ok_or_else(|| format!("volume {name} was removed right after its creation"))
+        self.find(name)?.context(format!("volume {name} was removed right after its creation"))
     }
 }
 
@@ -359,7 +360,7 @@ impl Backing {
 }
 
 /// Connects to the engine that runs the node's containers. Returns `None` if they use no engine.
-fn engine_of_tasks(data_dir: &Path, setup: &StoreSetup) -> Result<Option<Engine>, String> {
+fn engine_of_tasks(data_dir: &Path, setup: &StoreSetup) -> io::Result<Option<Engine>> {
     let is_required = match setup.containers {
         Containers::NoEngine => return Ok(None),
         Containers::Engine => true,
@@ -367,14 +368,14 @@ fn engine_of_tasks(data_dir: &Path, setup: &StoreSetup) -> Result<Option<Engine>
     };
     match setup.sockets.iter().find(|socket| listens(socket)) {
         Some(socket) => connect(socket).map(Some),
-        None if is_required => Err("the node's engine does not run, so its volumes are unknown".to_owned()),
+        None if is_required => bail!("the node's engine does not run, so its volumes are unknown"),
         None => Ok(None),
     }
 }
 
 /// Returns the stores of the engines that the node's tasks do not use. A running engine is reached through its socket,
 /// and a stopped engine through its data directory.
-fn other_engines(data_dir: &Path, setup: &StoreSetup) -> Result<Vec<StoreKind>, String> {
+fn other_engines(data_dir: &Path, setup: &StoreSetup) -> io::Result<Vec<StoreKind>> {
     // Connecting would make systemd start a stopped Docker, and with it the containers of Compose.
     let would_start = |socket: &Path| socket == Path::new("/run/docker.sock") && !is_dockerd_running();
     let sockets = setup.sockets.iter().filter(|socket| !would_start(socket) && listens(socket));
@@ -405,8 +406,8 @@ fn listens(socket: &Path) -> bool {
     }
 }
 
-fn connect(socket: &Path) -> Result<Engine, String> {
-    Engine::connect(socket).map_err(|error| format!("{}: {error}", socket.display()))
+fn connect(socket: &Path) -> io::Result<Engine> {
+    Engine::connect(socket).context(socket.display().to_string())
 }
 
 fn is_dockerd_running() -> bool {

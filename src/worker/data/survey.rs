@@ -1,5 +1,6 @@
 //! Answers a [`Query`]. The daemon adds the answers about images, which it knows itself.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::stores::{Backing, Stores};
 use super::{anonymous, copies, emptied, unlisted};
 use crate::executor::stores::StoreSetup;
 use crate::oci::host_paths::MountTable;
-use crate::oci::paths::cannot;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread;
@@ -18,7 +19,7 @@ use skep_base::types::workload::volumes::path_of;
 
 /// Answers a query within a fixed time. A thread that hangs is left behind, so the calling process must exit
 /// afterwards.
-pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey, String> {
+pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> io::Result<Survey> {
     let (sender, receiver) = bounded(1, Gauge::default());
     let data_dir = data_dir.to_owned();
     let run = move || {
@@ -30,15 +31,15 @@ pub fn survey(data_dir: &Path, setup: StoreSetup, query: Query) -> Result<Survey
         // The send fails if the caller has given up.
         let _ = sender.try_send(survey);
     };
-    thread::spawn("survey", run).map_err(cannot("start a thread"))?;
+    thread::spawn("survey", run).context("cannot start a thread")?;
     match receiver.recv_until(monotonic() + TIMEOUT) {
         Received::Item(answer) => answer,
-        _ => Err(format!("an engine or a file system of the node has not answered in {} s", TIMEOUT.as_secs())),
+        _ => bail!("an engine or a file system of the node has not answered in {} s", TIMEOUT.as_secs()),
     }
 }
 
 /// Answers a query from the node's stores.
-pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
+pub(super) fn answer(stores: &Stores, query: &Query) -> io::Result<Survey> {
     let mut survey = Survey::default();
     if !query.slots_to_name.is_empty() {
         survey.named = Some(anonymous::name_all(stores, &query.slots_to_name));
@@ -76,7 +77,7 @@ pub(super) fn answer(stores: &Stores, query: &Query) -> Result<Survey, String> {
 }
 
 /// Answers a query that asks only where its paths lead. No engine is contacted.
-fn answer_for_paths(data_dir: &Path, query: &Query) -> Result<Survey, String> {
+fn answer_for_paths(data_dir: &Path, query: &Query) -> io::Result<Survey> {
     let mounts = MountTable::load();
     let mut survey = Survey::default();
     for source in &query.sources {
@@ -91,7 +92,7 @@ fn answer_for_paths(data_dir: &Path, query: &Query) -> Result<Survey, String> {
 }
 
 /// Returns the resolved path of a source's data, or `None` if the data is not in a local directory or file.
-fn local_path(stores: &Stores, source: &str, is_process: bool) -> Result<Option<PathBuf>, String> {
+fn local_path(stores: &Stores, source: &str, is_process: bool) -> io::Result<Option<PathBuf>> {
     let path = match path_of(source) {
         Some(path) => PathBuf::from(path),
         None => match stores.locate(source, is_process)?.map(|copy| copy.backing) {

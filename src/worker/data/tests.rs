@@ -128,7 +128,7 @@ fn a_writer_runs_and_mounts_the_source_or_a_part_of_it_for_writing() {
 fn an_engine_that_should_run_and_does_not_is_an_error() {
     let node = Fixture::new(&[]);
     let setup = StoreSetup { containers: Containers::Engine, sockets: vec![node.path("socket").into()] };
-    let error = survey(Path::new(&node.path("skep")), setup, Query::default()).unwrap_err();
+    let error = survey(Path::new(&node.path("skep")), setup, Query::default()).unwrap_err().to_string();
     assert!(error.contains("engine does not run"), "{error}");
 }
 
@@ -150,8 +150,8 @@ fn an_anonymous_volume_of_compose_is_copied_once_and_replaces_no_data() {
     let adopt = |name: &str, running| {
         adopt(&node.stores(running), &Adoption { volume: volume.clone(), name: name.to_owned(), ..Adoption::default() })
     };
-    assert!(adopt("new", &["db"]).unwrap_err().contains("container db runs") && !Path::new(&new).exists());
-    assert!(adopt("taken", &[]).unwrap_err().contains("already has data"));
+    assert!(adopt("new", &["db"]).unwrap_err().to_string().contains("container db runs") && !Path::new(&new).exists());
+    assert!(adopt("taken", &[]).unwrap_err().to_string().contains("already has data"));
     adopt("new", &[]).unwrap();
     let copied = fs::metadata(format!("{new}/sparse")).unwrap();
     assert!(copied.nlink() == 2 && copied.blocks() < 1024, "{copied:?}");

@@ -17,9 +17,8 @@ use crate::executor::stores::StoreSetup;
 use crate::image::{pack_volume, unpack_volume};
 use crate::oci::copy_up::copy_volume;
 use crate::oci::host_paths::is_empty;
-use crate::oci::paths::cannot;
 use skep_base::image::space::check_space;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::types::size::binary_size;
 use skep_base::types::workload::stream::{CHUNK_BYTES, Message};
 use skep_base::types::workload::volumes::path_of;
@@ -123,14 +122,9 @@ fn stage<'a>(
 
 /// Puts the staged data in place, and sets the copies in other stores aside. Returns the path of a replaced copy, if
 /// there was any data.
-fn install(
-    found: &LocalData<'_>,
-    copies: &Copies,
-    staged: Staged<'_>,
-    generation: u64,
-) -> Result<Option<PathBuf>, String> {
+fn install(found: &LocalData<'_>, copies: &Copies, staged: Staged<'_>, generation: u64) -> io::Result<Option<PathBuf>> {
     let contents = found.create()?;
-    let mut kept = staged.install(&contents, generation).map_err(cannot("put the data in place"))?;
+    let mut kept = staged.install(&contents, generation).context("cannot put the data in place")?;
     // If `contents` is a mount point, the former data is now inside it, where tasks would see it. Move that data next
     // to the mount point. If the move fails, for example for lack of space, the data stays inside.
     if let Some(inside) = &kept
@@ -164,8 +158,8 @@ fn with_local_data<T>(
     data_dir: &Path,
     setup: &StoreSetup,
     subject: &Subject,
-    action: impl FnOnce(&LocalData<'_>) -> Result<T, String>,
-) -> Result<T, String> {
+    action: impl FnOnce(&LocalData<'_>) -> io::Result<T>,
+) -> io::Result<T> {
     action(&LocalData::find(&Stores::open(data_dir, setup)?, subject)?)
 }
 
@@ -180,12 +174,12 @@ impl Server<'_> {
     fn with_local_data<T>(
         &self,
         subject: &Subject,
-        action: impl FnOnce(&LocalData<'_>) -> Result<T, String>,
-    ) -> Result<T, String> {
+        action: impl FnOnce(&LocalData<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
         with_local_data(self.data_dir, self.setup, subject, action)
     }
 
-    fn inspect(&self, subject: &Subject, measures: bool) -> Result<Value, String> {
+    fn inspect(&self, subject: &Subject, measures: bool) -> io::Result<Value> {
         self.with_local_data(subject, |found| {
             Ok(json!(Inspection {
                 mounted: found.mounted.as_ref().map(|copy| found.describe(copy, measures)).transpose()?,
@@ -278,7 +272,7 @@ impl Server<'_> {
         let exchange = |found: &LocalData<'_>| {
             found.check_unused()?;
             found.check_no_inner_mount()?;
-            copies.exchange(path, &found.create()?, generation).map_err(cannot("put it back"))
+            copies.exchange(path, &found.create()?, generation).context("cannot put it back")
         };
         if self.with_local_data(subject, exchange).map_err(refused)? {
             return Ok(json!(path.exists().then(|| path_text(path))));
@@ -297,10 +291,10 @@ impl Server<'_> {
 
     /// Sets the node's outdated copies aside. Fails if the node's generation is no longer `generation`, because the
     /// node has then received a new copy.
-    fn retire(&self, subject: &Subject, generation: u64) -> Result<Value, String> {
-        let copies = Copies::lock(self.data_dir, &subject.name).map_err(cannot("set it aside"))?;
+    fn retire(&self, subject: &Subject, generation: u64) -> io::Result<Value> {
+        let copies = Copies::lock(self.data_dir, &subject.name).context("cannot set it aside")?;
         if copies::generation(self.data_dir, &subject.name) != generation {
-            return Err("the node was given a new copy meanwhile".to_owned());
+            bail!("the node was given a new copy meanwhile");
         }
         let retired = self.with_local_data(subject, |found| {
             let mut retired = Retired::default();
@@ -324,13 +318,13 @@ impl Server<'_> {
 }
 
 /// Fails if a copy contains a mount point, or has data that the client has not agreed to replace.
-fn check_replaceable(found: &LocalData<'_>, staging: &Staging) -> Result<(), String> {
+fn check_replaceable(found: &LocalData<'_>, staging: &Staging) -> io::Result<()> {
     found.check_no_inner_mount()?;
     if staging.may_replace {
         return Ok(());
     }
     match found.all().find(|local| !is_empty(&local.path)) {
-        Some(local) => Err(format!("{} has data, which is replaced only with --yes", local.path.display())),
+        Some(local) => bail!("{} has data, which is replaced only with --yes", local.path.display()),
         None => Ok(()),
     }
 }
@@ -398,9 +392,9 @@ fn path_text(path: &Path) -> String {
 
 /// Returns a function that turns an I/O error into a status with the message "cannot ATTEMPT: ...".
 fn failed(attempt: &'static str) -> impl Fn(io::Error) -> Status {
-    move |error| refused(cannot(attempt)(error))
+    move |error| refused(format!("cannot {attempt}: {}", describe(&error)))
 }
 
-fn refused(why: String) -> Status {
-    Status::new(Code::FailedPrecondition, why)
+fn refused(why: impl ToString) -> Status {
+    Status::new(Code::FailedPrecondition, why.to_string())
 }

@@ -36,7 +36,7 @@ use skep_base::types::workload::disk::{Consumer, ConsumerKind, Content, Disk};
 ///
 /// An engine or an unknown kind of file system may hang. The function then fails after a timeout, and leaves a thread
 /// behind.
-pub fn examine(data_dir: &Path, own: Directories, counts: bool) -> Result<Vec<Disk>, String> {
+pub fn examine(data_dir: &Path, own: Directories, counts: bool) -> io::Result<Vec<Disk>> {
     let data_dir = data_dir.to_owned();
     let (sender, result) = bounded(1, Gauge::default());
     let run = move || {
@@ -44,10 +44,10 @@ pub fn examine(data_dir: &Path, own: Directories, counts: bool) -> Result<Vec<Di
         // The caller may have given up.
         let _ = sender.try_send(disks);
     };
-    let _thread = thread::spawn("disk-usage", run).map_err(|error| error.to_string())?;
+    let _thread = thread::spawn("disk-usage", run)?;
     match result.recv_until(monotonic() + TIMEOUT) {
         Received::Item(disks) => Ok(disks),
-        Received::TimedOut | Received::Closed => Err("a file system or the engine does not answer".to_owned()),
+        Received::TimedOut | Received::Closed => bail!("a file system or the engine does not answer"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Finds the node's engine.
 
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -53,7 +54,7 @@ impl Discovery {
     }
 
     /// The first engine that answers. Blocks for up to ten seconds on one that hangs.
-    pub fn find(&self) -> Result<Engine, String> {
+    pub fn find(&self) -> io::Result<Engine> {
         let candidates = self.chosen.get().map_or(self.candidates.as_slice(), std::slice::from_ref);
         let mut first_error = None;
         for socket in candidates.iter().filter(|socket| candidates.len() == 1 || socket.exists()) {
@@ -67,7 +68,7 @@ impl Discovery {
             };
             first_error.get_or_insert_with(|| format!("no engine answers at {}: {why}", socket.display()));
         }
-        Err(first_error.unwrap_or_else(|| "found no socket of Docker or Podman".to_owned()))
+        bail!("{}", first_error.as_deref().unwrap_or("found no socket of Docker or Podman"))
     }
 
     /// The first socket that takes a connection. Unlike [`Self::find`], it does not wait for an engine that hangs.

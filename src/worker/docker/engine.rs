@@ -240,6 +240,12 @@ impl Container {
     }
 }
 
+impl From<EngineError> for io::Error {
+    fn from(error: EngineError) -> Self {
+        Self::other(error)
+    }
+}
+
 impl From<io::Error> for EngineError {
     fn from(error: io::Error) -> Self {
         Self::Unreachable(match error.kind() {

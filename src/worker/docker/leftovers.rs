@@ -1,5 +1,6 @@
 //! The networks, images and volumes that a data directory's node has created in an engine, for `skep uninstall`.
 
+use std::io;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ pub struct Leftovers {
 
 impl Leftovers {
     /// Without an engine there are none, unless the directory has records of containers.
-    pub fn find(discovery: &Discovery, data_dir: &Path) -> Result<Self, String> {
+    pub fn find(discovery: &Discovery, data_dir: &Path) -> io::Result<Self> {
         let engine = match discovery.find() {
             Err(_) if !has_records(data_dir) => return Ok(Self::default()),
             found => found?,
@@ -29,9 +30,9 @@ impl Leftovers {
         let dir = data_dir.to_string_lossy();
         let list = |kind: &str, pointer: &str, label: &str| {
             let query = Query::default().with("filters", json!({ "label": [label] }));
-            let listed = engine.call("GET", &format!("/{kind}?{query}"), None).map_err(|error| error.to_string())?;
+            let listed = engine.call("GET", &format!("/{kind}?{query}"), None)?;
             let all = listed.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
-            Ok::<_, String>(all.filter(|it| it["Labels"][label] == *dir).map(|it| text(&it["Name"])).collect())
+            io::Result::Ok(all.filter(|it| it["Labels"][label] == *dir).map(|it| text(&it["Name"])).collect())
         };
         let networks = list("networks", "", NETWORK_DATA_DIR_LABEL)?;
         let volumes = list("volumes", "/Volumes", DATA_DIR_LABEL)?;

@@ -67,7 +67,7 @@ impl Monitor {
                 // An engine may end its stream of events and still be well.
                 Ok((Err(FollowError::EventsEnded), _)) if monotonic().since(began) > PING_INTERVAL => continue,
                 Ok((Err(error), engine)) => format!("{} at {}: {error}", engine.name, engine.socket.display()),
-                Err(reason) => reason,
+                Err(error) => error.to_string(),
             };
             self.set_unavailable(reason);
             pause = if monotonic().since(began) > LONGEST_PAUSE {

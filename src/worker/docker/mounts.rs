@@ -1,6 +1,7 @@
 //! The mounts of a container: those of its spec, its secrets and its configs. Does no I/O.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -24,9 +25,10 @@ pub struct Mounts {
 }
 
 /// An engine ignores the options that it does not know.
-pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
+pub fn check(mount: &Mount, engine: &Engine) -> io::Result<()> {
     let target = &mount.target;
-    let on_podman = |what: &str| Err(format!("mount {target}: {} does not support {what}", engine.name));
+    let on_podman =
+        |what: &str| Err(io::Error::other(format!("mount {target}: {} does not support {what}", engine.name)));
     let (option, api_minor) = match &mount.kind {
         MountKind::Volume(volume) if !volume.subpath.is_empty() => ("volume-subpath", 45),
         MountKind::Bind(bind) if bind.read_only_force_recursive && !engine.is_podman => ("bind-recursive=readonly", 44),
@@ -44,10 +46,7 @@ pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
     if engine.api_minor >= api_minor {
         return Ok(());
     }
-    Err(format!(
-        "mount {target}: {option} needs Engine API 1.{api_minor}, and {} has 1.{}",
-        engine.name, engine.api_minor
-    ))
+    bail!("mount {target}: {option} needs Engine API 1.{api_minor}, and {} has 1.{}", engine.name, engine.api_minor)
 }
 
 pub fn all(

@@ -1,6 +1,7 @@
 //! Turns a task into the body of `POST /containers/create`. Does no I/O.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
@@ -13,6 +14,7 @@ use crate::executor::health::HealthCheck;
 use crate::executor::{Launch, NodeInfo};
 use crate::shim::Reservation;
 use skep_base::image::config::ImageConfig;
+use skep_base::sys::error::Context as _;
 use skep_base::text::decode_lossy;
 use skep_base::types::object::{Apparmor, ContainerSpec, Privileges, Seccomp, Task};
 use skep_base::types::workload::devices::{Device, HostAccess};
@@ -30,7 +32,7 @@ pub struct Setting<'a> {
 }
 
 /// Refuses what the engine cannot honour, and would ignore.
-pub fn check(spec: &ContainerSpec, engine: &Engine) -> Result<(), String> {
+pub fn check(spec: &ContainerSpec, engine: &Engine) -> io::Result<()> {
     container::check(spec)?;
     spec.mounts.iter().try_for_each(|mount| mounts::check(mount, engine))
 }
@@ -146,9 +148,9 @@ fn port_bindings(task: &Task, setting: &Setting<'_>) -> BTreeMap<String, Vec<Val
 }
 
 /// The spec's check, merged with that in the `Config` of its image.
-pub fn health_check(spec: &ContainerSpec, image: &Value) -> Result<Option<HealthCheck>, String> {
+pub fn health_check(spec: &ContainerSpec, image: &Value) -> io::Result<Option<HealthCheck>> {
     let image = serde_json::from_value::<Option<ImageConfig>>(image.clone());
-    let image = image.map_err(|error| format!("cannot read the image's configuration: {error}"))?;
+    let image = image.context("cannot read the image's configuration")?;
     HealthCheck::new(&image.unwrap_or_default().health_config(spec))
 }
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,9 +46,9 @@ pub enum Obstacle {
     Engine(EngineError),
 }
 
-impl From<String> for Obstacle {
-    fn from(why: String) -> Self {
-        Self::Reject(why)
+impl From<io::Error> for Obstacle {
+    fn from(error: io::Error) -> Self {
+        Self::Reject(error.to_string())
     }
 }
 
@@ -125,7 +126,7 @@ impl Task {
     }
 
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
-        spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
+        spec::check(spec, &step.engine)?;
         let image = self.image(step, &launch.task, spec)?;
         // No registry is expected to have an image that was built here. Docker gives it no digest, and Podman this host.
         let was_pulled = image["RepoDigests"][0].as_str().is_some_and(|name| !name.starts_with("localhost/"));
@@ -142,8 +143,7 @@ impl Task {
         let declared = image["Config"]["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys());
         let (spec, given_volumes) = given_volumes::name(launch, spec, declared);
         let spec = &*with_read_only_socket(step, launch, &spec)?;
-        self.record.health_check =
-            spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
+        self.record.health_check = spec::health_check(spec, &image_config(&step.engine, image)?)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
         self.record.has_tty = spec.tty;
         self.record.awaits_client = launch.task.awaits_client();
@@ -269,12 +269,12 @@ impl Task {
             return Ok(Reservation::default());
         }
         self.record.uses_shim = true;
-        match step.shared.shim.call(Call::Reserve(self.id, needs), SHIM_TIMEOUT).map_err(Obstacle::Reject)? {
+        match step.shared.shim.call(Call::Reserve(self.id, needs), SHIM_TIMEOUT)? {
             Answer::Reserved(reservation) if reservation.firewalled != firewalled => {
                 Err(Obstacle::Reject(container::SHIM_LACKS_FIREWALL.to_owned()))
             }
             Answer::Reserved(reservation) => {
-                reservation.check_access(access).map_err(Obstacle::Reject)?;
+                reservation.check_access(access)?;
                 self.record.api_inode = reservation.api.as_ref().and_then(|_| api_inode(&step.shared.node, access));
                 Ok(self.reservation.insert(reservation).clone())
             }
@@ -300,8 +300,7 @@ fn with_read_only_socket<'a>(
         }
     }
     let sockets = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, Access::Full)];
-    read_only_socket::apply(&launch.task, spec, data_dir, step.shared.api_socket.as_deref(), &sockets, &drivers)
-        .map_err(Obstacle::Reject)
+    Ok(read_only_socket::apply(&launch.task, spec, data_dir, step.shared.api_socket.as_deref(), &sockets, &drivers)?)
 }
 
 /// Podman's Docker API leaves out the health check.
@@ -330,7 +329,7 @@ fn api_inode(node: &NodeInfo, access: Access) -> Option<u64> {
     std::fs::metadata(shim::layout::api_socket(&node.data_dir, access)).ok().map(|socket| socket.ino())
 }
 
-pub fn unwritable(error: std::io::Error) -> Obstacle {
+pub fn unwritable(error: io::Error) -> Obstacle {
     Obstacle::Reject(format!("cannot write the task's record: {}", describe(&error)))
 }
 

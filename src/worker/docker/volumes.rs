@@ -3,6 +3,7 @@
 //! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ use skep_base::types::workload::volumes::{check_not_vanished, existing_names, gi
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
 pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> Result<Vec<String>, Obstacle> {
-    let is_own = |name: &str| Volumes::of(&node.data_dir).is_whole(name) == Ok(true);
+    let is_own = |name: &str| Volumes::of(&node.data_dir).is_whole(name).unwrap_or(false);
     let is_only_own = |name: &str| Ok::<_, Obstacle>(is_own(name) && find(engine, name)?.is_none());
     check_other_store(task, &node.hostname, is_only_own)?;
     check_not_vanished(task, |name| Ok::<_, Obstacle>(find(engine, name)?.is_some()))?;
@@ -39,7 +40,7 @@ pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, node: &NodeIn
         }
         let found = find_or_create(engine, &mount.source, &driver, &labels)?;
         remember_root(&node.data_dir, Path::new(&text(&found["Mountpoint"])));
-        warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);
+        warnings.extend(compare(engine, &mount.source, volume, &found)?);
     }
     Ok(warnings)
 }
@@ -108,13 +109,13 @@ fn find_or_create(
 }
 
 /// An error if the task would get other data than its spec names. Else a warning, if a setting has no effect.
-fn compare(engine: &Engine, name: &str, wanted: &VolumeOptions, found: &Value) -> Result<Option<String>, String> {
+fn compare(engine: &Engine, name: &str, wanted: &VolumeOptions, found: &Value) -> io::Result<Option<String>> {
     let refuse = |has: String, wants: String| {
         let command = if engine.is_podman { "podman" } else { "docker" };
-        Err(format!(
+        bail!(
             "volume {name} exists on the node with {has}, and the service asks for {wants}; give the volume a new name, or \
              remove its containers and then the volume with `{command} volume rm {name}`, which deletes data stored in it"
-        ))
+        )
     };
     let driver = wanted.driver.clone().unwrap_or_default();
     let found_driver = text(&found["Driver"]);

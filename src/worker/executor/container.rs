@@ -3,6 +3,7 @@
 //! Each executor takes a [`Description`] apart without `..`, so a new field does not compile until both handle it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -112,16 +113,16 @@ pub fn environment(entries: impl DoubleEndedIterator<Item = String>) -> Vec<Stri
 }
 
 /// Refuses what no container on Linux can have.
-pub fn check(spec: &ContainerSpec) -> Result<(), String> {
+pub fn check(spec: &ContainerSpec) -> io::Result<()> {
     if spec.isolation != Isolation::Default {
-        return Err("isolation needs a Windows node".to_owned());
+        bail!("isolation needs a Windows node");
     }
     if spec.privileges.as_ref().is_some_and(|privileges| privileges.credential_spec.is_some()) {
-        return Err("credential-spec needs a Windows node".to_owned());
+        bail!("credential-spec needs a Windows node");
     }
     spec.mounts.iter().try_for_each(|Mount { kind, target, .. }| match kind {
-        MountKind::Npipe => Err(format!("mount {target}: a named pipe needs a Windows node")),
-        MountKind::Cluster => Err(format!("mount {target}: cluster volumes are not supported")),
+        MountKind::Npipe => bail!("mount {target}: a named pipe needs a Windows node"),
+        MountKind::Cluster => bail!("mount {target}: cluster volumes are not supported"),
         MountKind::Bind(_) | MountKind::Volume(_) | MountKind::Tmpfs(_) => Ok(()),
     })
 }

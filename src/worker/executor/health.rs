@@ -1,5 +1,6 @@
 //! When a task is probed, and what the results mean. Reads no clock and does no I/O.
 
+use std::io;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -36,12 +37,12 @@ pub struct Health {
 
 impl HealthCheck {
     /// `None` if the config turns the check off.
-    pub fn new(config: &HealthConfig) -> Result<Option<Self>, String> {
+    pub fn new(config: &HealthConfig) -> io::Result<Option<Self>> {
         let argv = match config.test.split_first().map(|(kind, words)| (kind.as_str(), words)) {
             None | Some(("NONE", _)) => return Ok(None),
             Some(("CMD", words @ [_, ..])) => words.to_vec(),
             Some(("CMD-SHELL", words @ [_, ..])) => vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")],
-            Some(_) => return Err("a health check must be NONE, or CMD or CMD-SHELL with a command".to_owned()),
+            Some(_) => bail!("a health check must be NONE, or CMD or CMD-SHELL with a command"),
         };
         let or = |ms: u64, default_ms: u64| Duration::from_millis(if ms == 0 { default_ms } else { ms });
         Ok(Some(Self {

@@ -6,10 +6,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::volumes::check_device;
+use skep_base::sys::error::Context as _;
 use skep_base::types::object::{ContainerSpec, Driver, Mount, MountKind, Task};
 use skep_base::types::workload::docker_socket::{
     Access, LABEL, SOCKET_NAMES, USUAL_PATHS, clean, is_named_as_socket, is_socket, node_path,
@@ -27,7 +29,7 @@ pub fn apply<'a>(
     api_socket: Option<&Path>,
     sockets: &[PathBuf],
     existing: &BTreeMap<String, Driver>,
-) -> Result<Cow<'a, ContainerSpec>, String> {
+) -> io::Result<Cow<'a, ContainerSpec>> {
     let access = Access::of_task(task);
     if access == Access::Full {
         return Ok(Cow::Borrowed(spec));
@@ -41,11 +43,11 @@ pub fn apply<'a>(
     }
     for mount in &mut spec.mounts {
         let target = mount.target.clone();
-        let refused = |why: String| format!("mount {target}: label {LABEL} cannot be honoured: {why}");
+        let refused = format!("mount {target}: label {LABEL} cannot be honoured");
         let mut paths: Vec<_> = node_path(mount).map(str::to_owned).into_iter().collect();
         if let MountKind::Volume(volume) = &mount.kind {
             let found = existing.get(&mount.source);
-            volume.driver.iter().chain(found).try_for_each(check_file_system).map_err(refused)?;
+            volume.driver.iter().chain(found).try_for_each(check_file_system).context(&refused)?;
             paths.extend(found.and_then(|driver| driver.options.get("device")).cloned());
         }
         // An engine drops a `..` with the name before it, whereas the kernel first follows that name.
@@ -59,7 +61,7 @@ pub fn apply<'a>(
                 }
                 Exposure::Socket | Exposure::Other => format!("{} gives full control of the node", path.display()),
             };
-            return Err(refused(why));
+            bail!("{refused}: {why}");
         }
     }
     Ok(Cow::Owned(spec))
@@ -67,13 +69,14 @@ pub fn apply<'a>(
 
 /// Gives each mount of one of the node's `sockets` the usual path, at which skep enforces `:ro`. The node cannot stand in for
 /// any other engine, such as a rootless one beside its own.
-fn use_usual_path(mounts: &mut [Mount], sockets: &[PathBuf]) -> Result<(), String> {
+fn use_usual_path(mounts: &mut [Mount], sockets: &[PathBuf]) -> io::Result<()> {
     for mount in mounts.iter_mut().filter(|mount| is_named_as_socket(mount) && !is_socket(mount)) {
         if !sockets.iter().any(|socket| is_same(Path::new(&mount.source), socket)) {
-            return Err(format!(
+            bail!(
                 "mount {}: `:ro` cannot keep writes from {}, because this node does not use that engine; drop `:ro` to allow them",
-                mount.target, mount.source
-            ));
+                mount.target,
+                mount.source
+            );
         }
         USUAL_PATHS[0].clone_into(&mut mount.source);
     }
@@ -81,13 +84,12 @@ fn use_usual_path(mounts: &mut [Mount], sockets: &[PathBuf]) -> Result<(), Strin
 }
 
 /// Other file systems can show the node's files without naming them as the device: an overlay, or the node's own disk.
-fn check_file_system(Driver { name, options }: &Driver) -> Result<(), String> {
+fn check_file_system(Driver { name, options }: &Driver) -> io::Result<()> {
     match options.get("type") {
         _ if !["", "local"].contains(&name.as_str()) => Ok(()),
-        Some(kind) if !is_bind(options) && !FILE_SYSTEMS.contains(&kind.as_str()) => Err(format!(
-            "a volume of type {kind:.40?} may show the node's files; use a bind, or {}",
-            FILE_SYSTEMS.join(", ")
-        )),
+        Some(kind) if !is_bind(options) && !FILE_SYSTEMS.contains(&kind.as_str()) => {
+            bail!("a volume of type {kind:.40?} may show the node's files; use a bind, or {}", FILE_SYSTEMS.join(", "))
+        }
         _ => check_device(options),
     }
 }
@@ -192,7 +194,7 @@ mod tests {
         };
         assert_eq!(check("/run/podman/podman.sock").unwrap(), USUAL_PATHS[0]);
         assert_eq!(check("/srv/db.sock").unwrap(), "/srv/db.sock");
-        assert!(check("/run/user/1000/docker.sock").unwrap_err().ends_with("drop `:ro` to allow them"));
+        assert!(check("/run/user/1000/docker.sock").unwrap_err().to_string().ends_with("drop `:ro` to allow them"));
     }
 
     #[test]
@@ -201,10 +203,11 @@ mod tests {
             let options = ["type", "device", "o"].map(str::to_owned).into_iter().zip(values.map(str::to_owned));
             check_file_system(&Driver { name: String::new(), options: options.collect() })
         };
-        assert_eq!([["none", "/srv", "ro,bind"], ["nfs", ":/export", "addr=nas"]].map(check), [Ok(()), Ok(())]);
-        assert!(check(["nfs", "../..", "bind"]).unwrap_err().contains("not an absolute path"));
+        check(["none", "/srv", "ro,bind"]).unwrap();
+        check(["nfs", ":/export", "addr=nas"]).unwrap();
+        assert!(check(["nfs", "../..", "bind"]).unwrap_err().to_string().contains("not an absolute path"));
         for values in [["overlay", "overlay", "lowerdir=/var:/srv"], ["ext4", "/dev/sda1", ""]] {
-            assert!(check(values).unwrap_err().contains("may show the node's files"));
+            assert!(check(values).unwrap_err().to_string().contains("may show the node's files"));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What the daemon knows of the places where its node keeps volumes. `worker::data` looks into them.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -94,7 +95,7 @@ fn configured_root((settings, default): &(&str, &str)) -> PathBuf {
 
 /// Refuses a volume that the node has only in the store which the task does not use, because the task would get an empty
 /// one. A disposable volume passes, and so does a claim that says that the volume is yet to be created.
-pub fn check_other_store<E: From<String>>(
+pub fn check_other_store<E: From<io::Error>>(
     task: &Task,
     hostname: &str,
     mut is_only_there: impl FnMut(&str) -> Result<bool, E>,
@@ -107,11 +108,11 @@ pub fn check_other_store<E: From<String>>(
         let has_options = driver.is_some_and(|driver| !driver.options.is_empty());
         let is_new = (has_options || claimed.contains_key(name)) && !existing_names(task).any(|it| it == name);
         if is_name(name) && !is_new && !is_disposable(&task.service_annotations.labels, mount) && is_only_there(name)? {
-            return Err(E::from(format!(
+            return Err(E::from(io::Error::other(format!(
                 "volume {name} is in this node's other store (an engine's volumes and skep's own are apart); `skep volume \
                  move {name} {hostname}` brings it over, and the label skep.volumes.disposable={} starts without it",
                 mount.target
-            )));
+            ))));
         }
     }
     Ok(())
@@ -156,7 +157,9 @@ mod tests {
         let mut task = Task::default();
         let container = ContainerSpec { mounts: vec![mount("db"), mount("new")], ..ContainerSpec::default() };
         task.spec.runtime = Runtime::Container(container.into());
-        let check = |task: &Task| check_other_store::<String>(task, "n1", |name| Ok(name == "db"));
+        let check = |task: &Task| {
+            check_other_store(task, "n1", |name| io::Result::Ok(name == "db")).map_err(|error| error.to_string())
+        };
         let is_refused = |task: &Task| check(task).is_err_and(|error| error.contains("`skep volume move db n1`"));
         assert!(is_refused(&task));
         let mut disposable = task.clone();

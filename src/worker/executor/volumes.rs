@@ -1,14 +1,15 @@
 //! Checks the options of a volume, and compares those of one that exists with those that a task asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use skep_base::types::workload::volumes::given::ORIGIN_LABEL;
 use skep_base::types::workload::volumes::system::is_bind;
 
 /// A node has no directory that a relative device could mean.
-pub fn check_device(options: &BTreeMap<String, String>) -> Result<(), String> {
+pub fn check_device(options: &BTreeMap<String, String>) -> io::Result<()> {
     match options.get("device").filter(|device| is_bind(options) && !device.starts_with('/')) {
-        Some(device) => Err(format!("the volume's device {device:.80?} is not an absolute path")),
+        Some(device) => bail!("the volume's device {device:.80?} is not an absolute path"),
         None => Ok(()),
     }
 }

@@ -18,17 +18,17 @@ use crate::linux::procfs::{self, ProcessId};
 use crate::linux::spawn;
 use crate::oci::attach::{Offer, Streams};
 use crate::oci::bundle::Bundle;
-use crate::oci::paths::cannot;
 use crate::oci::terminal::receive_master;
 use crate::shim::Record;
 use crate::shim::layout::Layout;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::types::ObjectId;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::stream::{Message, WindowSize};
 use skep_transport::stream::Stream;
 
 /// Returns the last message of the stream.
-pub fn serve(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> Result<Message, String> {
+pub fn serve(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> io::Result<Message> {
     Layout::current().freezer().wait_for(task);
     let last = match std::env::set_current_dir(Layout::current().task(task)) {
         Ok(()) => built_in(terminal, stream),
@@ -41,31 +41,31 @@ pub fn serve(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> R
 }
 
 /// The working directory is the bundle.
-fn built_in(terminal: Option<WindowSize>, stream: &Stream) -> Result<Message, String> {
+fn built_in(terminal: Option<WindowSize>, stream: &Stream) -> io::Result<Message> {
     let here = Path::new(".");
     let description = Bundle(here).plan().ok().map(|plan| plan.description);
-    description.filter(|it| it.awaits_client && it.tty == terminal.is_some()).ok_or(NOT_WAITING)?;
-    let mut offer = Offer::new(terminal).map_err(|error| not_attached(&error))?;
+    description.filter(|it| it.awaits_client && it.tty == terminal.is_some()).context(NOT_WAITING)?;
+    let mut offer = Offer::new(terminal).map_err(not_attached)?;
     let reached = |state| match Record::load(here) {
-        None if !Bundle(here).exists() => Err(STOPPED.to_owned()),
+        None if !Bundle(here).exists() => bail!("{STOPPED}"),
         record => Ok(record.filter(|record| record.status.state >= state)),
     };
     let mut streams = None;
     let started = wait(|| {
         if streams.is_none() {
-            stays_open(stream, &Timespec::default()).then_some(()).ok_or("the client has left")?;
-            streams = offer.hand_over().map_err(|error| not_attached(&error))?;
+            stays_open(stream, &Timespec::default()).then_some(()).context("the client has left")?;
+            streams = offer.hand_over().map_err(not_attached)?;
         }
         reached(TaskState::Running)
     })?;
     let (input, stdout, stderr) = match streams {
-        _ if started.stop_cause.is_some() => return Err(STOPPED.to_owned()),
-        None => return Err(started.status.error),
+        _ if started.stop_cause.is_some() => bail!("{STOPPED}"),
+        None => bail!("{}", started.status.error),
         Some(_) if started.status.state == TaskState::Rejected => return Ok(Message::NotStarted(started.status.error)),
         Some(Streams::Pipes([input, stdout, stderr])) => (input, stdout, Some(stderr)),
         Some(Streams::Terminal(console)) => {
             let open = || receive_master(&console).and_then(|master| Ok((master.try_clone()?, master, None)));
-            open().map_err(cannot::<io::Error>("open its terminal"))?
+            open().context("cannot open its terminal")?
         }
     };
     let main = started.process;
@@ -85,22 +85,22 @@ fn built_in(terminal: Option<WindowSize>, stream: &Stream) -> Result<Message, St
     })?;
     match ended.status.process.map(|process| process.exit_code) {
         // A program that exits with 0 at its stop signal has not finished its work.
-        _ if ended.stop_cause.is_some() => Err(STOPPED.to_owned()),
+        _ if ended.stop_cause.is_some() => bail!("{STOPPED}"),
         Some(code @ 0..) => Ok(Message::Exited { code }),
-        _ => Err(ended.status.error),
+        _ => bail!("{}", ended.status.error),
     }
 }
 
-fn on_engine(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> Result<Message, String> {
+fn on_engine(task: ObjectId, terminal: Option<WindowSize>, stream: &Stream) -> io::Result<Message> {
     let records = Records::of(Path::new(".."));
     let record = records.peek(task).filter(|it| it.awaits_client && it.has_tty == terminal.is_some());
     let record = record.filter(|it| it.status.state == TaskState::Starting && !records.has_client(task));
-    let record = record.ok_or(NOT_WAITING)?;
+    let record = record.context(NOT_WAITING)?;
     let (exec, output) = Exec::attach(&record.engine, &record.container, terminal.is_some())?;
-    records.note_client(task).map_err(|error| not_attached(&error))?;
+    records.note_client(task).map_err(not_attached)?;
     let unstopped = || {
         let record = records.peek(task).filter(|it| it.stop_error.is_none() && it.status.state != TaskState::Shutdown);
-        record.ok_or_else(|| STOPPED.to_owned())
+        record.context(STOPPED)
     };
     let (start, output) = read_ahead::during(output, || {
         let refusal = wait(|| {
@@ -202,7 +202,7 @@ fn kill(main: Option<ProcessId>) {
     }
 }
 
-fn wait<T>(mut look: impl FnMut() -> Result<Option<T>, String>) -> Result<T, String> {
+fn wait<T>(mut look: impl FnMut() -> io::Result<Option<T>>) -> io::Result<T> {
     loop {
         match look()? {
             Some(found) => return Ok(found),
@@ -211,10 +211,10 @@ fn wait<T>(mut look: impl FnMut() -> Result<Option<T>, String>) -> Result<T, Str
     }
 }
 
-fn not_attached(error: &io::Error) -> String {
+fn not_attached(error: io::Error) -> io::Error {
     match error.kind() {
-        io::ErrorKind::AddrInUse | io::ErrorKind::AlreadyExists => NOT_WAITING.to_owned(),
-        _ => format!("cannot attach to the task: {}", skep_base::sys::error::describe(error)),
+        io::ErrorKind::AddrInUse | io::ErrorKind::AlreadyExists => io::Error::other(NOT_WAITING),
+        kind => io::Error::new(kind, format!("cannot attach to the task: {}", describe(&error))),
     }
 }
 

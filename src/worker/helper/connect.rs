@@ -16,9 +16,9 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::linux::usage::shares_network;
-use crate::oci::job::send;
+use crate::oci::job::reply;
 use crate::target::{Kind, Target};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::types::ObjectId;
 use skep_base::types::object::Protocol;
 
@@ -31,10 +31,10 @@ pub fn answer(daemon: &UnixStream, task: ObjectId, port: u16) -> io::Result<()> 
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
     }
     rustix::net::sendmsg(daemon, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
-    send(daemon, &socket.as_ref().map(drop))
+    reply(daemon, socket.map(drop))
 }
 
-fn connect(target: &Target, port: u16) -> Result<TcpStream, String> {
+fn connect(target: &Target, port: u16) -> io::Result<TcpStream> {
     let pid = target.pid()?;
     let read = |table| fs::read_to_string(format!("/proc/{pid}/net/{table}")).unwrap_or_default();
     let mut found = listeners(&(read("tcp") + &read("tcp6")));
@@ -45,17 +45,17 @@ fn connect(target: &Target, port: u16) -> Result<TcpStream, String> {
         found.retain(|(address, _)| address.ip() != RESOLVER);
         let enter = || {
             let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
-            Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
+            io::Result::Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
         };
-        enter().map_err(|error: io::Error| format!("cannot enter the task's network: {}", describe(&error)))?;
+        enter().context("cannot enter the task's network")?;
     }
     let on = |port: u16| found.iter().map(|(address, _)| *address).find(|address| address.port() == port);
     let Some(mut address) = assigned_port(target, port).and_then(on).or_else(|| on(port)) else {
         let ports: BTreeSet<_> = found.iter().map(|(address, _)| address.port()).collect();
-        return Err(match ports.iter().take(20).map(u16::to_string).collect::<Vec<_>>().join(", ") {
-            others if others.is_empty() => "the task listens on no TCP port".to_owned(),
-            others => format!("the task does not listen on port {port}, only on {others}"),
-        });
+        match ports.iter().take(20).map(u16::to_string).collect::<Vec<_>>().join(", ") {
+            others if others.is_empty() => bail!("the task listens on no TCP port"),
+            others => bail!("the task does not listen on port {port}, only on {others}"),
+        }
     };
     if address.ip().is_unspecified() {
         address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
@@ -68,7 +68,7 @@ fn connect(target: &Target, port: u16) -> Result<TcpStream, String> {
         Some(fallback) if error.kind() != io::ErrorKind::ConnectionRefused => dial(fallback),
         _ => Err(error),
     });
-    dialled.map_err(|error| format!("cannot connect to {address} in the task: {}", describe(&error)))
+    dialled.context(format!("cannot connect to {address} in the task"))
 }
 
 /// A process listens on a port that it was given in place of a published target port.

@@ -12,9 +12,9 @@ use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType, move_into
 
 use crate::linux::procfs::ProcessId;
 use crate::oci::bundle::{Bundle, PID};
-use crate::oci::paths::cannot;
 use crate::shim::layout::Layout;
 use crate::target::{Kind, Target};
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::stream::{CopyAction, Message};
 use skep_base::types::{Code, ObjectId, Status};
 use skep_transport::stream::{Stream, files};
@@ -22,8 +22,8 @@ use skep_transport::stream::{Stream, files};
 /// This process must have only one thread, and can do nothing else afterwards.
 pub fn serve(task: ObjectId, action: &CopyAction, stream: &Stream) -> Result<(), Status> {
     Layout::current().freezer().wait_for(task);
-    let owner = first_process(task).and_then(|main| enter(main).map_err(cannot("enter the container")));
-    let owner = owner.map_err(|why| Status::new(Code::FailedPrecondition, why))?;
+    let owner = first_process(task).and_then(|main| enter(main).context("cannot enter the container"));
+    let owner = owner.map_err(|error| Status::new(Code::FailedPrecondition, error.to_string()))?;
     stream.send(&Message::Accepted)?;
     match action {
         CopyAction::Read { path } => files::send(stream, Path::new(path))?,
@@ -32,15 +32,15 @@ pub fn serve(task: ObjectId, action: &CopyAction, stream: &Stream) -> Result<(),
     Ok(())
 }
 
-fn first_process(task: ObjectId) -> Result<ProcessId, String> {
+fn first_process(task: ObjectId) -> io::Result<ProcessId> {
     let target = Target::find(task)?;
     let pid = match target.kind {
-        Kind::Process(_) => return Err("it is a process, and no container; use `skep exec` with tar".to_owned()),
+        Kind::Process(_) => bail!("it is a process, and no container; use `skep exec` with tar"),
         // Until the runtime has written this file, the task's process is a launcher with the node's root.
         Kind::Builtin => Bundle(&Layout::current().task(task)).pid(PID),
         Kind::Engine { .. } => Some(target.pid()?),
     };
-    target.main.filter(|main| Some(main.pid) == pid).ok_or_else(|| "the container has not started yet".to_owned())
+    target.main.filter(|main| Some(main.pid) == pid).context("the container has not started yet")
 }
 
 /// Confines this process to the files of `main`, and returns the user and the group of `main`.

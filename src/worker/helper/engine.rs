@@ -25,8 +25,8 @@ use skep_base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message, WindowS
 use skep_transport::stream::Stream;
 
 /// Returns the last message of the stream.
-pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {
-    let (exec, mut output) = Exec::start(socket, &target.cgroup_name, spec).map_err(|error| error.to_string())?;
+pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) -> io::Result<Message> {
+    let (exec, mut output) = Exec::start(socket, &target.cgroup_name, spec)?;
     let exec = Arc::new(exec);
     exec.begin(exec.clone(), spec.terminal, stream)?;
     let first = read(&mut output, spec.terminal.is_some());
@@ -51,11 +51,7 @@ pub struct Exec {
 }
 
 impl Exec {
-    fn start(
-        socket: &Path,
-        container: &str,
-        spec: &ExecSpec,
-    ) -> Result<(Self, BufReader<UnixStream>), Box<dyn std::error::Error>> {
+    fn start(socket: &Path, container: &str, spec: &ExecSpec) -> io::Result<(Self, BufReader<UnixStream>)> {
         let engine = Engine::unversioned(socket);
         let is_terminal = spec.terminal.is_some();
         let config = json!({
@@ -78,18 +74,14 @@ impl Exec {
     }
 
     /// Connects to a container that has not started.
-    pub fn attach(
-        socket: &Path,
-        container: &str,
-        is_terminal: bool,
-    ) -> Result<(Arc<Self>, BufReader<UnixStream>), String> {
+    pub fn attach(socket: &Path, container: &str, is_terminal: bool) -> io::Result<(Arc<Self>, BufReader<UnixStream>)> {
         let engine = Engine::unversioned(socket);
         let path = format!("/containers/{container}");
         // An empty value turns the keys off in Podman. Docker has them only for a terminal, and cannot do without.
         let keys = if is_terminal { "ctrl-%5E,ctrl-%5D,ctrl-%5E,ctrl-%5D,ctrl-%5E" } else { "" };
         let target = format!("{path}/attach?stream=1&stdin=1&stdout=1&stderr=1&detachKeys={keys}");
-        let output = engine.hijack(&target, None).map_err(|error| error.to_string())?;
-        let connection = output.get_ref().try_clone().map_err(|error| error.to_string())?;
+        let output = engine.hijack(&target, None)?;
+        let connection = output.get_ref().try_clone()?;
         let container = container.to_owned();
         let has_exited = AtomicBool::new(false);
         Ok((Arc::new(Self { engine, path, container, connection, has_exited }), output))
@@ -107,13 +99,13 @@ impl Exec {
         mut output: impl Read,
         is_terminal: bool,
         stream: &Stream,
-    ) -> Result<i32, String> {
+    ) -> io::Result<i32> {
         self.copy_all(read(&mut output, is_terminal), output, is_terminal, stream)?;
         // An engine ends the output only at the exit. If it restarts, the container may live on and write to nobody.
         let deadline = monotonic() + EXIT_PATIENCE;
         while main.is_some_and(ProcessId::is_alive) {
             if monotonic() >= deadline {
-                return Err("lost the engine, and with it the rest of the output".to_owned());
+                bail!("lost the engine, and with it the rest of the output");
             }
             std::thread::sleep(10 * FIRST_PAUSE);
         }
@@ -126,7 +118,7 @@ impl Exec {
         mut control: impl Control,
         terminal: Option<WindowSize>,
         stream: &Stream,
-    ) -> Result<(), String> {
+    ) -> io::Result<()> {
         // If nobody listens any more, the watcher kills the program.
         let _ = stream.send(&Message::Started { pid: 0 });
         if let Some(size) = terminal {
@@ -142,13 +134,13 @@ impl Exec {
         mut output: impl Read,
         is_terminal: bool,
         stream: &Stream,
-    ) -> Result<(), String> {
+    ) -> io::Result<()> {
         let messages = std::iter::once(first).chain(std::iter::repeat_with(|| read(&mut output, is_terminal)));
         self.copy(messages.map_while(Result::transpose), stream)
     }
 
-    fn state(&self) -> Result<Value, String> {
-        let found = self.engine.call("GET", &format!("{}/json", self.path), None).map_err(|error| error.to_string())?;
+    fn state(&self) -> io::Result<Value> {
+        let found = self.engine.call("GET", &format!("{}/json", self.path), None)?;
         Ok(found.get("State").cloned().unwrap_or(found))
     }
 
@@ -163,7 +155,7 @@ impl Exec {
     ///
     /// The exit is read from `/proc`. A current Docker answers no request about the exec during those two seconds, so even
     /// the request for the pid needs a thread of its own.
-    fn copy(&self, messages: impl Iterator<Item = io::Result<Message>>, stream: &Stream) -> Result<(), String> {
+    fn copy(&self, messages: impl Iterator<Item = io::Result<Message>>, stream: &Stream) -> io::Result<()> {
         let process = OnceLock::<Option<ProcessId>>::new();
         let room_bytes = || match process.get() {
             Some(Some(process)) if process.is_alive() => 0,
@@ -182,7 +174,7 @@ impl Exec {
             });
             let mut queued_bytes = 0;
             for message in messages {
-                let message = message.map_err(|error| format!("lost the engine: {error}"))?;
+                let message = message.map_err(|error| io::Error::other(format!("lost the engine: {error}")))?;
                 queued_bytes += payload_bytes(&message);
                 // A client that is gone takes nothing, and the watcher ends this loop.
                 let _ = queue.send(message);
@@ -200,7 +192,7 @@ impl Exec {
     }
 
     /// The engine notes the exit a moment after the end of the output. A program may also close its output and go on.
-    fn exit_code(&self) -> Result<i32, String> {
+    fn exit_code(&self) -> io::Result<i32> {
         let mut pause = FIRST_PAUSE;
         loop {
             let state = self.state()?;

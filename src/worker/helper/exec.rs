@@ -1,7 +1,7 @@
 //! Joins a running program and a stream. The program is killed when the stream closes or the task ends.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::SeqCst};
 use std::sync::{Mutex, Once};
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::linux::mark::Mark;
 use crate::linux::procfs::{self, ProcessId};
 use crate::linux::spawn;
 use crate::oci::exec::{Program, resize, wait};
-use crate::oci::paths::cannot;
 use crate::target::{Kind, Target};
+use skep_base::sys::error::Context as _;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::thread;
 use skep_base::sys::time::monotonic;
@@ -31,7 +31,7 @@ pub trait Control: Send + 'static {
 }
 
 /// Returns the last message of the stream.
-pub fn serve(program: Program, target: &Target, stream: &Stream) -> Result<Message, String> {
+pub fn serve(program: Program, target: &Target, stream: &Stream) -> io::Result<Message> {
     /// A helper serves one program.
     static HAS_EXITED: AtomicBool = AtomicBool::new(false);
     /// The first of the program's exit and its kill. The helper must not exit in the middle of a kill.
@@ -77,16 +77,16 @@ pub fn attend(
     is_terminal: bool,
     task: Option<ProcessId>,
     kill: impl FnOnce() + Send + 'static,
-) -> Result<(), String> {
+) -> io::Result<()> {
     let input = stream.clone();
     let watched = stream.clone();
-    thread::spawn("input", move || feed(&input, control, is_terminal)).map_err(cannot("start a thread"))?;
+    thread::spawn("input", move || feed(&input, control, is_terminal)).context("cannot start a thread")?;
     // A thread of its own, because the other one blocks while the program reads no input.
     let watch = move || {
         while stays_open(&watched, &POLL) && task.is_none_or(ProcessId::is_alive) {}
         kill();
     };
-    thread::spawn("watcher", watch).map(drop).map_err(cannot("start a thread"))
+    thread::spawn("watcher", watch).map(drop).context("cannot start a thread")
 }
 
 /// Waits for so long, unless the client leaves.

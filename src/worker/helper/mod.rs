@@ -36,15 +36,14 @@ use std::path::Path;
 
 use crate::linux::spawn;
 use crate::oci::bundle::{ERROR, IMAGES_DIR, OWN_BINARY};
-use crate::oci::job::{DISK_FULL, Job, receive, send};
-use crate::oci::paths::cannot;
+use crate::oci::job::{DISK_FULL, Job, receive, reply, send};
 use crate::oci::volumes::Volumes;
 use crate::oci::{launch, runtime, terminal};
 use crate::shim::keeper;
 use crate::shim::layout::Layout;
 use crate::target::{Kind, Target};
 use crate::{backup, data, image, oci};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::types::workload::stream::{ExecSpec, Message, Usage};
 use skep_base::types::{Code, ObjectId, Status};
 use skep_transport::stream::Stream;
@@ -58,7 +57,7 @@ pub fn main(arguments: &[OsString]) -> u8 {
         [role, cgroup] if role == "launch" => {
             let Err(error) = launch::run(Path::new(cgroup));
             // On a full disk only the exit code is left to tell.
-            return if std::fs::write(ERROR, error).is_ok() { FAILURE } else { DISK_FULL };
+            return if std::fs::write(ERROR, error.to_string()).is_ok() { FAILURE } else { DISK_FULL };
         }
         [role] if role == "probe" => {
             let code = oci::exec::probe().inspect_err(|error| eprintln!("{error}"));
@@ -105,11 +104,13 @@ fn answer() -> io::Result<()> {
     let early = reader.buffer().to_vec();
     let connection = reader.into_inner();
     match job {
-        Job::ChooseRuntime => send(&connection, &oci::trial::choose_runtime()),
-        Job::Layer(job) => send(&connection, &image::run_job(&Path::new("..").join(IMAGES_DIR), &job)),
-        Job::Signal(task, signal) => send(&connection, &enter(task).and_then(|()| runtime::kill(signal))),
-        Job::Usage(tasks) => send(&connection, &Ok::<_, String>(read_usage(tasks))),
-        Job::Processes(task) => send(&connection, &Target::find(task).map(|target| target.process_table())),
+        Job::ChooseRuntime => reply(&connection, oci::trial::choose_runtime()),
+        Job::Layer(job) => {
+            reply(&connection, image::run_job(&Path::new("..").join(IMAGES_DIR), &job).map_err(image::encode_error))
+        }
+        Job::Signal(task, signal) => reply(&connection, enter(task).and_then(|()| runtime::kill(signal))),
+        Job::Usage(tasks) => reply(&connection, Ok(read_usage(tasks))),
+        Job::Processes(task) => reply(&connection, Target::find(task).map(|target| target.process_table())),
         Job::Connect(task, port) => connect::answer(&connection, task, port),
         Job::Exec(task, spec) => {
             converse(connection, early, |stream| execute(task, &spec, stream));
@@ -131,7 +132,7 @@ fn answer() -> io::Result<()> {
         }
         Job::Devices(paths) => {
             let found: BTreeMap<_, _> = paths.iter().map(|path| (path, oci::devices::exists(path))).collect();
-            send(&connection, &Ok::<_, String>(found))
+            reply(&connection, Ok(found))
         }
         Job::NoteFiles(dirs) => {
             for dir in &dirs {
@@ -141,25 +142,25 @@ fn answer() -> io::Result<()> {
                     oci::path_markers::note(Path::new(".."), dir);
                 }
             }
-            send(&connection, &Ok::<(), String>(()))
+            reply(&connection, Ok(()))
         }
-        Job::IsEmptied(dir) => send(&connection, &Ok::<bool, String>(oci::emptied::look_before_start(&dir))),
+        Job::IsEmptied(dir) => reply(&connection, Ok(oci::emptied::look_before_start(&dir))),
         Job::WatchFiles(volumes) => {
             let seen: Vec<_> = volumes.iter().map(oci::power_cuts::look).collect();
-            send(&connection, &Ok::<_, String>(seen))
+            reply(&connection, Ok(seen))
         }
         Job::DiskUsage(dir) => {
             let bytes = dir.exists().then(|| oci::volumes::disk_usage(&dir)).transpose();
-            send(&connection, &bytes.map_err(cannot(&format!("measure {}", dir.display()))))
+            reply(&connection, bytes.context(format!("cannot measure {}", dir.display())))
         }
         Job::Disks { counts } => {
             let data_dir = Path::new("..");
-            send(&connection, &data::usage::examine(data_dir, data::disks::directories(data_dir, drop), counts))
+            reply(&connection, data::usage::examine(data_dir, data::disks::directories(data_dir, drop), counts))
         }
-        Job::Survey(setup, query) => send(&connection, &data::survey(Path::new(".."), setup, query)),
+        Job::Survey(setup, query) => reply(&connection, data::survey(Path::new(".."), setup, query)),
         Job::Adopt(setup, adoption) => {
             let stores = data::Stores::open(Path::new(".."), &setup);
-            send(&connection, &stores.and_then(|stores| data::adopt(&stores, &adoption)))
+            reply(&connection, stores.and_then(|stores| data::adopt(&stores, &adoption)))
         }
         Job::Transfer(setup, action) => {
             let stream = Stream::new(connection, None, early);
@@ -173,26 +174,25 @@ fn answer() -> io::Result<()> {
         }
         Job::Doctor { data_dir, socket } => {
             send(&connection, &())?;
-            send(&connection, &commands::doctor(Path::new(OWN_BINARY), &data_dir, &socket))
+            reply(&connection, commands::doctor(Path::new(OWN_BINARY), &data_dir, &socket))
         }
-        Job::AdmitNodes => send(&connection, &commands::admit_nodes(Path::new(OWN_BINARY))),
-        Job::TestPaths(own, test) => {
-            send(&connection, &Ok::<_, String>(crate::network::paths::exchange::run(&test, own)))
-        }
-        Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
+        Job::AdmitNodes => reply(&connection, commands::admit_nodes(Path::new(OWN_BINARY))),
+        Job::TestPaths(own, test) => reply(&connection, Ok(crate::network::paths::exchange::run(&test, own))),
+        Job::DeleteDiscardedVolumes => reply(&connection, Volumes::of(Path::new("..")).delete_discarded()),
     }
 }
 
 /// Goes on as a stream, whose last message `serve` returns.
-fn converse(connection: UnixStream, early: Vec<u8>, serve: impl FnOnce(&Stream) -> Result<Message, String>) {
+fn converse(connection: UnixStream, early: Vec<u8>, serve: impl FnOnce(&Stream) -> io::Result<Message>) {
     let stream = Stream::new(connection, None, early);
-    let last = serve(&stream).unwrap_or_else(|why| Message::Failed(Status::new(Code::FailedPrecondition, why)));
+    let last = serve(&stream)
+        .unwrap_or_else(|error| Message::Failed(Status::new(Code::FailedPrecondition, error.to_string())));
     // A client that is gone needs no exit code.
     let _ = stream.send(&last);
 }
 
 /// Returns the last message of the stream.
-fn execute(task: ObjectId, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {
+fn execute(task: ObjectId, spec: &ExecSpec, stream: &Stream) -> io::Result<Message> {
     Layout::current().freezer().wait_for(task);
     let target = Target::find(task)?;
     let started = match &target.kind {
@@ -200,14 +200,17 @@ fn execute(task: ObjectId, spec: &ExecSpec, stream: &Stream) -> Result<Message, 
         Kind::Builtin => enter(task).and_then(|()| oci::exec::start(spec)),
         Kind::Process(record) => process::start(task, record, spec),
     };
-    started.map_or_else(|why| Ok(Message::NotStarted(why)), |program| exec::serve(program, &target, stream))
+    started.map_or_else(
+        |error| Ok(Message::NotStarted(error.to_string())),
+        |program| exec::serve(program, &target, stream),
+    )
 }
 
 /// Makes the bundle of a task or a twin the working directory.
-fn enter(task: ObjectId) -> Result<(), String> {
+fn enter(task: ObjectId) -> io::Result<()> {
     let layout = Layout::current();
     let dir = if layout.trial(task).exists() { layout.trial(task) } else { layout.task(task) };
-    std::env::set_current_dir(dir).map_err(cannot("find the container"))
+    std::env::set_current_dir(dir).context("cannot find the container")
 }
 
 const FAILURE: u8 = 1;

@@ -12,32 +12,32 @@ use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 use crate::linux::spawn::{Environment, spawn_attached};
 use crate::linux::user::{Accounts, Credentials};
 use crate::oci::exec::{Program, resize};
-use crate::oci::paths::cannot;
 use crate::shim::Record;
 use crate::shim::layout::Layout;
+use skep_base::sys::error::Context as _;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::stream::{ExecSpec, WindowSize};
 
-pub fn start(task: ObjectId, record: &Record, spec: &ExecSpec) -> Result<Program, String> {
+pub fn start(task: ObjectId, record: &Record, spec: &ExecSpec) -> io::Result<Program> {
     let saved = record.environment(&Layout::current().task(task));
-    let saved = saved.or_else(|| observe(record.process?.pid)).ok_or("the task's environment cannot be read")?;
+    let saved = saved.or_else(|| observe(record.process?.pid)).context("the task's environment cannot be read")?;
     let environment = with_changes(saved, spec)?;
     // By this directory a backup finds the session. It looks after it has noted its pause, and the session does the reverse.
-    std::env::set_current_dir(Layout::current().task(task)).map_err(cannot("find the task"))?;
+    std::env::set_current_dir(Layout::current().task(task)).context("cannot find the task")?;
     Layout { root: "../..".into() }.freezer().wait_for(task);
     // What the program leaves behind comes to this process, which so can kill it.
-    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(cannot("start the program"))?;
-    let (ours, theirs) = spec.terminal.map_or_else(pipes, terminal).map_err(cannot("create the program's output"))?;
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).context("cannot start the program")?;
+    let (ours, theirs) = spec.terminal.map_or_else(pipes, terminal).context("cannot create the program's output")?;
     // The program may open `/dev/stdout` anew. Without root it has this process's user, and owns them already.
     for end in &theirs {
         let _ = fchown(end, Some(environment.credentials.uid), None);
     }
     let pid = spawn_attached(&spec.argv, &environment, &record.cgroup, theirs)?;
     let (input, stdout, stderr) = ours;
-    Ok(Program { pid: Pid::from_raw(pid).ok_or("the program has no pid")?, input, stdout, stderr, mark: None })
+    Ok(Program { pid: Pid::from_raw(pid).context("the program has no pid")?, input, stdout, stderr, mark: None })
 }
 
-fn with_changes(mut environment: Environment, spec: &ExecSpec) -> Result<Environment, String> {
+fn with_changes(mut environment: Environment, spec: &ExecSpec) -> io::Result<Environment> {
     if !spec.user.is_empty() {
         let accounts = Accounts::load().with_user(&spec.user);
         environment.credentials = accounts.credentials(&spec.user, &[])?;

@@ -24,6 +24,14 @@ pub struct Requests {
     pub total: u64,
 }
 
+/// What HAProxy has done with a certificate.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Loading {
+    Accepted,
+    /// It has given this reason.
+    Refused(String),
+}
+
 impl Admin {
     /// Connects, and waits up to `timeout` for HAProxy's first answer. A new process answers only once it has loaded
     /// its configuration.
@@ -82,8 +90,8 @@ impl Admin {
     }
 
     /// Loads a certificate into a new certificate store, and serves it for `hosts` (management guide, `add ssl
-    /// crt-list`). The inner error is HAProxy's reason for refusing the certificate.
-    pub fn add_certificate(&self, store: &str, pem: &str, hosts: &str) -> io::Result<Result<(), String>> {
+    /// crt-list`).
+    pub fn add_certificate(&self, store: &str, pem: &str, hosts: &str) -> io::Result<Loading> {
         // Each step is a command, with the text that HAProxy's answer contains on success.
         let create = (format!("new ssl cert {store}"), "New empty");
         let [set, commit] = set_and_commit(store, pem);
@@ -91,31 +99,29 @@ impl Admin {
         let result = self.change_store(store, [create, set, commit, add_to_list])?;
 
         // Leave no unused store behind.
-        if result.is_err() {
+        if result != Loading::Accepted {
             self.ask(&format!("del ssl cert {store}"))?;
         }
         Ok(result)
     }
 
-    /// Replaces the certificate in a store. If HAProxy refuses the new one, the inner error says why, and the former
-    /// certificate stays.
-    pub fn replace_certificate(&self, store: &str, pem: &str) -> io::Result<Result<(), String>> {
+    /// Replaces the certificate in a store. If HAProxy refuses the new one, the former certificate stays.
+    pub fn replace_certificate(&self, store: &str, pem: &str) -> io::Result<Loading> {
         self.change_store(store, set_and_commit(store, pem))
     }
 
-    /// Runs the commands in order. If a command fails, aborts the transaction, and returns HAProxy's reason as the
-    /// inner error.
-    fn change_store<const N: usize>(&self, store: &str, steps: [StoreCommand; N]) -> io::Result<Result<(), String>> {
+    /// Runs the commands in order. If a command fails, aborts the transaction.
+    fn change_store<const N: usize>(&self, store: &str, steps: [StoreCommand; N]) -> io::Result<Loading> {
         // The commands are wiped after use, because one of them contains a private key.
         let steps = steps.map(|(command, success_text)| (Zeroizing::new(command), success_text));
         for (command, success_text) in steps {
             let answer = self.ask(&command)?;
             if !answer.contains(success_text) {
                 self.ask(&format!("abort ssl cert {store}"))?;
-                return Ok(Err(refusal_reason(&answer, store)));
+                return Ok(Loading::Refused(refusal_reason(&answer, store)));
             }
         }
-        Ok(Ok(()))
+        Ok(Loading::Accepted)
     }
 
     /// Stops serving the certificate in `store`, and deletes the store.

@@ -64,13 +64,12 @@ struct ChildRecord {
 
 impl Child {
     /// Starts the program in a session of its own, outside the shim's systemd unit, and records it in `file`.
-    pub fn spawn(file: &Path, launch: Launch<'_>) -> Result<Self, String> {
+    pub fn spawn(file: &Path, launch: Launch<'_>) -> io::Result<Self> {
         let mut environment = program_environment(launch.is_privileged);
         environment.variables.extend(launch.variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
         let cgroup = Cgroup::of_helpers();
-        let stdout = launch.output.try_clone().map_err(|error| describe(&error))?;
-        let stderr = launch.output.try_clone().map_err(|error| describe(&error))?;
-        let output = [OwnedFd::from(stdout), OwnedFd::from(stderr)];
+        let copy = || launch.output.try_clone().map(OwnedFd::from).map_err(|error| io::Error::other(describe(&error)));
+        let output = [copy()?, copy()?];
         let pid = spawn::spawn_server(&launch.argv, &environment, &cgroup, output, launch.passed, launch.namespace)?;
 
         // Record the process for the next shim.

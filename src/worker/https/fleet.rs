@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -10,7 +11,7 @@ use std::path::PathBuf;
 
 use socket2::Socket;
 
-use super::generation::{Binding, DialFrom, FixedConfig, Generation, Start, cannot_prepare};
+use super::generation::{Binding, CANNOT_PREPARE, DialFrom, FixedConfig, Generation, Start};
 use super::idle::IdleWatch;
 use super::keys::{Keys, Listing};
 use super::program::Program;
@@ -22,7 +23,7 @@ use crate::linux::net::in_namespace;
 use crate::linux::procfs::uptime_ms;
 use crate::network::proxy::is_local;
 use skep_base::sys::backoff::Backoff;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::time::wall_ms;
 use skep_base::types::Timestamp;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
@@ -84,13 +85,13 @@ impl Namespace {
     pub fn open(plan: &Plan) -> Self {
         let Some(path) = &plan.namespace else { return Self { dial_from: DialFrom::Host, file: None, error: None } };
         let open = || {
-            let file = File::open(path).map_err(|error| describe(&error))?;
-            let metadata = file.metadata().map_err(|error| describe(&error))?;
+            let file = File::open(path)?;
+            let metadata = file.metadata()?;
             Ok((metadata.ino(), file))
         };
         match in_namespace(path, open) {
             Ok((inode, file)) => Self { dial_from: DialFrom::Namespace(inode), file: Some(file), error: None },
-            Err(error) => Self { dial_from: DialFrom::Nowhere, file: None, error: Some(error) },
+            Err(error) => Self { dial_from: DialFrom::Nowhere, file: None, error: Some(describe(&error)) },
         }
     }
 }
@@ -251,16 +252,20 @@ impl Fleet {
         keys: &Keys,
         namespace: &Namespace,
     ) -> Result<Generation, EntryFault> {
-        let start_fault = |detail| EntryFault { cause: EntryCause::Failed, detail };
-        let io_fault = |error| start_fault(cannot_prepare(error));
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io_fault)?;
+        let start_fault = |error: io::Error| EntryFault { cause: EntryCause::Failed, detail: error.to_string() };
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.dir)
+            .context(CANNOT_PREPARE)
+            .map_err(start_fault)?;
         let highest_number = self.all().map(|generation| generation.number).max().unwrap_or(0);
         let number = highest_number + 1;
 
         // All generations share the log's sockets, which the first start creates.
         let log_sockets = match self.log.take() {
             Some(existing_sockets) => existing_sockets,
-            None => log::sockets().map_err(io_fault)?,
+            None => log::sockets().context(CANNOT_PREPARE).map_err(start_fault)?,
         };
         let [log_writer, log_reader] = &*self.log.insert(log_sockets);
         let log = [log_writer.as_fd(), log_reader.as_fd()];

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::admin::{self, Admin};
+use super::admin::{self, Admin, Loading};
 use super::child::{self, Child, Launch};
 use super::config::{self, KEEP_ALIVE_MS};
 use super::idle::IdleWatch;
@@ -22,7 +22,7 @@ use super::protocol::Server;
 use super::sites::{MAPS, RouteConfigs};
 use super::table::Table;
 use crate::linux::procfs::uptime_ms;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::https::LONGEST_HOLD_MS;
 
 /// One process of HAProxy.
@@ -127,7 +127,7 @@ impl Start<'_> {
 
 impl Generation {
     /// Starts an HAProxy process, and waits until the process answers on its admin socket.
-    pub fn start(dir: &Path, number: u64, start: &Start<'_>, now_ms: u64) -> Result<Self, String> {
+    pub fn start(dir: &Path, number: u64, start: &Start<'_>, now_ms: u64) -> io::Result<Self> {
         let (record_path, socket) = files(dir, number);
 
         // Each certificate is passed as a descriptor, and HAProxy uses that descriptor's path as the name of the
@@ -164,8 +164,8 @@ impl Generation {
 
         // A socket may be left from before a reboot. If it cannot be deleted, `bind` reports the error.
         let _ = fs::remove_file(&socket);
-        let admin_listener = UnixListener::bind(&socket).map_err(cannot_prepare)?;
-        let output = child::output_file().map_err(cannot_prepare)?;
+        let admin_listener = UnixListener::bind(&socket).context(CANNOT_PREPARE)?;
+        let output = child::output_file().context(CANNOT_PREPARE)?;
 
         // List the descriptors that HAProxy inherits. The order must match the descriptor numbers in `config`.
         let [log_writer, log_reader] = start.log;
@@ -185,7 +185,7 @@ impl Generation {
             output: &output,
             is_privileged: false,
             namespace: start.namespace,
-            note: serde_json::to_string(start.binding).map_err(|error| error.to_string())?,
+            note: serde_json::to_string(start.binding)?,
         };
         let child = match Child::spawn(&record_path, launch) {
             Ok(child) => child,
@@ -215,9 +215,9 @@ impl Generation {
                 Ok(generation)
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                Err(format!("haproxy has not started within {START_TIMEOUT:?}"))
+                bail!("haproxy has not started within {START_TIMEOUT:?}")
             }
-            Err(_) => Err(format!("haproxy does not start{}", generation.first_alert())),
+            Err(_) => bail!("haproxy does not start{}", generation.first_alert()),
         }
     }
 
@@ -379,15 +379,15 @@ impl Generation {
         }
         let store = config::path(config::FIRST_LISTENER + self.binding.listeners.len() as RawFd);
         self.with_admin(|admin, state| {
-            let pem = default_pem(keys, wanted_digest.as_deref()).map_err(io::Error::other)?;
+            let pem = default_pem(keys, wanted_digest.as_deref())?;
             match (admin.replace_certificate(&store, &pem)?, &wanted_digest) {
-                (Ok(()), Some(digest)) => keys.accept(digest),
-                (Ok(()), None) => {}
-                (Err(reason), Some(digest)) => {
+                (Loading::Accepted, Some(digest)) => keys.accept(digest),
+                (Loading::Accepted, None) => {}
+                (Loading::Refused(reason), Some(digest)) => {
                     keys.refuse(digest, reason);
                     return Ok(());
                 }
-                (Err(reason), None) => return Err(io::Error::other(reason)),
+                (Loading::Refused(reason), None) => bail!("{reason}"),
             }
             state.default_digest = wanted_digest;
             Ok(())
@@ -566,8 +566,8 @@ impl GenerationState {
             let pem = keys.pem(&listing.digest).unwrap_or_default();
             // A refusal gets a second try. After HAProxy 2.4.0 has refused a mismatched key, it also refuses the next
             // certificate once, even a good one.
-            if let Err(reason) = self.load(admin, listing, &pem)?
-                && self.load(admin, listing, &pem)?.is_err()
+            if let Loading::Refused(reason) = self.load(admin, listing, &pem)?
+                && self.load(admin, listing, &pem)? != Loading::Accepted
             {
                 keys.refuse(&listing.digest, reason);
                 refused_count += 1;
@@ -576,13 +576,13 @@ impl GenerationState {
         Ok(refused_count)
     }
 
-    /// Loads a certificate into HAProxy. The inner error is HAProxy's reason for refusing the certificate.
-    fn load(&mut self, admin: &Admin, listing: &Listing, pem: &str) -> io::Result<Result<(), String>> {
+    /// Loads a certificate into HAProxy.
+    fn load(&mut self, admin: &Admin, listing: &Listing, pem: &str) -> io::Result<Loading> {
         // A renewed certificate replaces the old certificate in its store, because a removal would leak memory.
         let with_same_hosts = self.listings.iter_mut().find(|(loaded, _)| loaded.hosts == listing.hosts);
         if let Some((old_listing, store)) = with_same_hosts {
             let result = admin.replace_certificate(store, pem)?;
-            if result.is_ok() {
+            if result == Loading::Accepted {
                 old_listing.clone_from(listing);
             }
             return Ok(result);
@@ -592,7 +592,7 @@ impl GenerationState {
         self.stores += 1;
         let store = format!("store{}", self.stores);
         let result = admin.add_certificate(&store, pem, &listing.hosts)?;
-        if result.is_ok() {
+        if result == Loading::Accepted {
             self.listings.push((listing.clone(), store));
         }
         Ok(result)
@@ -609,7 +609,7 @@ impl Drop for Generation {
 /// Creates a file in memory for each certificate that HAProxy starts with. The default certificate comes first.
 /// HAProxy can replace its default at run time, but not remove it (configuration manual, `crt-list`), so that is never
 /// the store from which a site is served.
-fn create_pem_files(start: &Start<'_>) -> Result<Vec<File>, String> {
+fn create_pem_files(start: &Start<'_>) -> io::Result<Vec<File>> {
     let first_pem = default_pem(start.keys, start.default_digest())?;
     let mut pem_files = vec![memory_file("pem", &first_pem)?];
     for listing in start.listings {
@@ -620,22 +620,20 @@ fn create_pem_files(start: &Start<'_>) -> Result<Vec<File>, String> {
 }
 
 /// Returns the chain and key of the certificate with this digest, or else those of a new self-signed certificate.
-fn default_pem(keys: &Keys, digest: Option<&str>) -> Result<Zeroizing<String>, String> {
+fn default_pem(keys: &Keys, digest: Option<&str>) -> io::Result<Zeroizing<String>> {
     match digest.and_then(|digest| keys.pem(digest)) {
         Some(pem) => Ok(pem),
-        None => placeholder().map(Zeroizing::new).map_err(|error| format!("cannot make a certificate: {error}")),
+        None => placeholder().map(Zeroizing::new).map_err(io::Error::other).context("cannot make a certificate"),
     }
 }
 
 /// Creates a file in memory that holds `text`, for HAProxy to read.
-fn memory_file(name: &str, text: &str) -> Result<File, String> {
-    child::memfd(name, text.as_bytes()).map_err(cannot_prepare)
+fn memory_file(name: &str, text: &str) -> io::Result<File> {
+    child::memfd(name, text.as_bytes()).context(CANNOT_PREPARE)
 }
 
-/// Returns the message for an error that has occurred before HAProxy could be run.
-pub(super) fn cannot_prepare(error: io::Error) -> String {
-    format!("cannot prepare the start of haproxy: {}", describe(&error))
-}
+/// Begins the message of an error that has occurred before HAProxy could be run.
+pub(super) const CANNOT_PREPARE: &str = "cannot prepare the start of haproxy";
 
 /// Returns the paths of a generation's process record and of its admin socket.
 fn files(dir: &Path, number: u64) -> (PathBuf, PathBuf) {

@@ -1,5 +1,6 @@
 //! Finds HAProxy, and finds out what that version can do on this machine.
 
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -48,9 +49,10 @@ impl Program {
                 detail: "haproxy is not installed".to_owned(),
             });
         };
-        user::check_privileges().map_err(|detail| EntryFault { cause: EntryCause::NotPermitted, detail })?;
+        user::check_privileges()
+            .map_err(|error| EntryFault { cause: EntryCause::NotPermitted, detail: error.to_string() })?;
 
-        let unfit = |detail| EntryFault { cause: EntryCause::ProgramUnfit, detail };
+        let unfit = |error: io::Error| EntryFault { cause: EntryCause::ProgramUnfit, detail: error.to_string() };
         let build_info = programs::run_within(NAME, &["-vv"], "", TIMEOUT).map_err(unfit)?;
         let version = check_version(&build_info).map_err(unfit)?;
         let abilities = Abilities::of(&build_info, &version);
@@ -97,7 +99,7 @@ fn numbers(version: &str) -> Vec<u32> {
 }
 
 /// Returns the version from the output of `haproxy -vv`, or why skep cannot use that build.
-fn check_version(text: &str) -> Result<String, String> {
+fn check_version(text: &str) -> io::Result<String> {
     // The output begins like `HAProxy version 2.6.12-1+deb12u1`. The part after the hyphen is dropped.
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     let full_version = match words.iter().position(|word| *word == "version") {
@@ -107,17 +109,17 @@ fn check_version(text: &str) -> Result<String, String> {
     let version = full_version.split('-').next().unwrap_or_default();
 
     let [major, minor, ..] = numbers(version)[..] else {
-        return Err("`haproxy -vv` names no version".to_owned());
+        bail!("`haproxy -vv` names no version");
     };
     if (major, minor) < (2, 4) {
-        return Err(format!("HAProxy {version:.20} is too old: skep needs 2.4 or later"));
+        bail!("HAProxy {version:.20} is too old: skep needs 2.4 or later");
     }
 
     // The output lists each feature of the build with a plus sign, such as `+OPENSSL`.
     for feature in ["OPENSSL", "THREAD", "LIBCRYPT"] {
         let has_feature = words.iter().any(|word| word.strip_prefix('+') == Some(feature));
         if !has_feature {
-            return Err(format!("HAProxy {version:.20} was built without USE_{feature}"));
+            bail!("HAProxy {version:.20} was built without USE_{feature}");
         }
     }
     Ok(format!("{version:.20}"))
@@ -147,10 +149,10 @@ mod tests {
             check_version(&format!("HAProxy version {version} 2026/10/17\nFeature list : {features}"))
         };
         let all = "+LIBCRYPT +OPENSSL +THREAD";
-        assert_eq!(check("2.4.0-1ubuntu", all), Ok("2.4.0".to_owned()));
-        assert_eq!(check("3.10-dev2", all), Ok("3.10".to_owned()));
-        assert!(check("2.2.9-2", all).is_err_and(|why| why.contains("too old")));
-        assert!(check("3.0.1", "+LIBCRYPT -OPENSSL +THREAD").is_err_and(|why| why.contains("USE_OPENSSL")));
+        assert_eq!(check("2.4.0-1ubuntu", all).unwrap(), "2.4.0");
+        assert_eq!(check("3.10-dev2", all).unwrap(), "3.10");
+        assert!(check("2.2.9-2", all).is_err_and(|why| why.to_string().contains("too old")));
+        assert!(check("3.0.1", "+LIBCRYPT -OPENSSL +THREAD").is_err_and(|why| why.to_string().contains("USE_OPENSSL")));
         assert!(check_version("").is_err());
     }
 

@@ -104,7 +104,7 @@ impl Store {
         state.wanted.retain(|_, usage| Arc::strong_count(usage) > 1 || is_recent(usage));
         drop((state, writing));
         if !entries(&self.dir.join(layout::TMP)).is_empty() {
-            self.layers.run(&LayerJob::DeleteDiscarded).map_err(io::Error::other)?;
+            self.layers.run(&LayerJob::DeleteDiscarded)?;
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use super::{layer, layout};
 use skep_base::image::archive::invalid;
 use skep_base::image::compression::decompressed;
 use skep_base::image::digest::{Digest, Hasher, chain_id};
-use skep_base::image::error::{PullError, is_full};
+use skep_base::image::error::is_full;
 use skep_base::image::manifest::MAX_LAYER_BYTES;
 use skep_base::sys::error::describe;
 use skep_base::sys::files::entries;
@@ -24,7 +24,7 @@ use skep_base::sys::tree;
 
 /// Has [`run_job`] called in a process with all capabilities, and waits for its result.
 pub trait Layers: Send + Sync {
-    fn run(&self, job: &LayerJob) -> Result<u64, String>;
+    fn run(&self, job: &LayerJob) -> io::Result<u64>;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,18 +42,24 @@ pub enum LayerJob {
     DeleteDiscarded,
 }
 
-pub fn run_job(images_dir: &Path, job: &LayerJob) -> Result<u64, String> {
-    let result = match job {
+pub fn run_job(images_dir: &Path, job: &LayerJob) -> io::Result<u64> {
+    match job {
         LayerJob::Unpack { blob, diff_id, lowers } => unpack(images_dir, blob, diff_id, lowers),
         LayerJob::DeleteDiscarded => delete_discarded(images_dir).map(|()| 0),
-    };
-    result.map_err(|error| format!("{}{}", if is_full(&error) { NO_SPACE } else { "" }, describe(&error)))
+    }
 }
 
-/// Reads the error of an unpacking job.
-pub fn unpack_error(blob: &Digest, why: &str) -> PullError {
-    let message = format!("cannot unpack layer {}: {}", blob.short(), why.replace(NO_SPACE, ""));
-    if why.contains(NO_SPACE) { PullError::OutOfSpace(message) } else { PullError::Local(message) }
+/// Prepares the error of a job for a helper's reply. A reply has only words, so they must tell that the disk is full.
+pub fn encode_error(error: io::Error) -> io::Error {
+    io::Error::other(format!("{}{}", if is_full(&error) { NO_SPACE } else { "" }, describe(&error)))
+}
+
+/// Undoes [`encode_error`].
+pub fn decode_error(error: io::Error) -> io::Error {
+    match error.to_string().strip_prefix(NO_SPACE) {
+        Some(why) => io::Error::new(io::ErrorKind::StorageFull, why),
+        None => io::Error::other(error),
+    }
 }
 
 fn unpack(images_dir: &Path, blob: &Digest, diff_id: &Digest, lowers: &[Digest]) -> io::Result<u64> {

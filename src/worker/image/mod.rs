@@ -37,7 +37,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use job::{LayerJob, Layers, run_job};
+pub use job::{LayerJob, Layers, decode_error, encode_error, run_job};
 pub use layer::volume::unpack_volume;
 pub use layout::layer_dir;
 pub use pack::pack_volume;

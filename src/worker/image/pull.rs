@@ -15,7 +15,7 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
 use super::download::download;
-use super::job::{LayerJob, unpack_error};
+use super::job::LayerJob;
 use super::layout;
 use super::store::{Image, Lease, State, Store, Usage};
 use skep_base::image::digest::{Digest, chain_id};
@@ -260,7 +260,8 @@ impl Pull<'_> {
         drop(self.wait_until(|state| lowers.iter().all(|lower| state.layers.contains_key(&lower.id)))?);
         let job = LayerJob::Unpack { blob, diff_id, lowers: lowers.iter().map(|lower| lower.id.clone()).collect() };
         // After a failure the blob stays, so a task that restarts does not download it again.
-        let size_bytes = self.store.layers.run(&job).map_err(|why| unpack_error(&layer.blob.digest, &why))?;
+        let attempt = format!("unpack layer {}", layer.blob.digest.short());
+        let size_bytes = self.store.layers.run(&job).map_err(cannot(&attempt))?;
         let _ = fs::remove_file(path);
         Ok(size_bytes)
     }

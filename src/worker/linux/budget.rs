@@ -3,6 +3,7 @@
 //! [`Budget`] gives each kind a fixed part of the limit of open files. [`Shares`] divides a part among clients.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -171,12 +172,12 @@ impl<K: Ord> Drop for Permit<K> {
 }
 
 /// Why a task or a port does not fit into [`Budget::descriptors`].
-pub fn exhausted() -> String {
-    format!(
+pub fn exhausted() -> io::Error {
+    io::Error::other(format!(
         "the node's tasks and ports have used up their part of the shim's {} open files; raise its hard limit \
          (LimitNOFILE, or `ulimit -Hn`)",
         allow_open_files(0)
-    )
+    ))
 }
 
 /// For the shim's own sockets and files, the DNS sockets of overlays, and the start of a process.

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::procfs;
 use crate::executor::spec::Limits;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::time::wall_ms;
 use skep_base::types::ObjectId;
 use skep_base::types::workload::details::Notes;
@@ -67,7 +67,7 @@ impl Limits {
     }
 
     /// Calls `apply` for each controller with a limit. Notes which have failed, and why.
-    fn enforce(&self, notes: &mut Notes, mut apply: impl FnMut(&str, &Self) -> Result<(), String>) {
+    fn enforce(&self, notes: &mut Notes, mut apply: impl FnMut(&str, &Self) -> io::Result<()>) {
         if self.pids.is_none() {
             // The spec has not asked for it, so a failure is no warning.
             let _ = apply("pids", &Self { pids: Some(default_pids()), ..Self::default() });
@@ -76,15 +76,15 @@ impl Limits {
             self.controllers().filter_map(|it| Some((it, apply(it, self).err()?))).unzip();
         notes.is_memory_unlimited = controllers.contains(&"memory");
         if let Some(why) = reasons.first() {
-            notes.warn(&sentences::not_enforced(&controllers, why));
+            notes.warn(&sentences::not_enforced(&controllers, &why.to_string()));
         }
     }
 
-    fn write(&self, controller: &str, version: Version, dir: &Path) -> Result<(), String> {
+    fn write(&self, controller: &str, version: Version, dir: &Path) -> io::Result<()> {
         for (index, (file, value)) in self.settings(controller, version).into_iter().enumerate() {
             match value.map(|value| write(&dir.join(file), &value.to_string())) {
                 Some(Err(error)) if index == 0 || error.kind() != io::ErrorKind::NotFound => {
-                    return Err(format!("cannot write {file}: {}", describe(&error)));
+                    return Err(error).context(format!("cannot write {file}"));
                 }
                 _ => {}
             }
@@ -191,8 +191,8 @@ impl Cgroup {
         });
     }
 
-    fn add(&mut self, task: ObjectId, controller: &str, limits: &Limits) -> Result<(), String> {
-        let (version, parent) = parent(controller).ok_or("no cgroup file system is mounted")?;
+    fn add(&mut self, task: ObjectId, controller: &str, limits: &Limits) -> io::Result<()> {
+        let (version, parent) = parent(controller).context("no cgroup file system is mounted")?;
         if version == Version::V2 {
             enable(&parent, controller)?;
         }
@@ -201,7 +201,7 @@ impl Cgroup {
         limits.write(controller, version, &dir)
     }
 
-    fn add_dir(&mut self, version: Version, dir: PathBuf) -> Result<(), String> {
+    fn add_dir(&mut self, version: Version, dir: PathBuf) -> io::Result<()> {
         if !self.dirs.iter().any(|(_, own)| *own == dir) {
             create_dir(&dir)?;
             self.dirs.push((version, dir));
@@ -314,11 +314,11 @@ fn is_unified() -> bool {
 }
 
 /// Every user may enter it, because programs such as the JVM size themselves by the limits that they read there.
-fn create_dir(dir: &Path) -> Result<(), String> {
+fn create_dir(dir: &Path) -> io::Result<()> {
     let created = if dir.exists() { Ok(()) } else { fs::create_dir(dir) };
-    created.and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755))).map_err(|error| {
-        format!("cannot create a cgroup in {}: {}", dir.parent().unwrap_or(dir).display(), describe(&error))
-    })
+    created
+        .and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755)))
+        .context(format!("cannot create a cgroup in {}", dir.parent().unwrap_or(dir).display()))
 }
 
 /// A container may have made cgroups below its own.
@@ -366,7 +366,7 @@ fn locate(controller: &str, own_cgroups: &str, mountinfo: &str) -> Option<(Versi
 
 /// Enables a version 2 controller for the children of `parent`. Such a cgroup may hold no process unless it is the root,
 /// so the shim and its tasks move to a leaf first. Other processes are never moved.
-fn enable(parent: &Path, controller: &str) -> Result<(), String> {
+fn enable(parent: &Path, controller: &str) -> io::Result<()> {
     let lists = |file: &str| {
         fs::read_to_string(parent.join(file))
             .is_ok_and(|list| list.split_ascii_whitespace().any(|name| name == controller))
@@ -381,44 +381,40 @@ fn enable(parent: &Path, controller: &str) -> Result<(), String> {
         let of_kernel = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
         let of_kernel = of_kernel.or_else(|_| fs::read_to_string(Path::new(ROOT).join("unified/cgroup.controllers")));
         if controller == "memory" && of_kernel.is_ok_and(|list| !list.contains(controller)) {
-            return Err(
-                "the memory controller is off; add cgroup_enable=memory to the kernel's command line".to_owned()
-            );
+            bail!("the memory controller is off; add cgroup_enable=memory to the kernel's command line");
         }
-        return Err(format!("the cgroup {} has no {controller} controller", parent.display()));
+        bail!("the cgroup {} has no {controller} controller", parent.display());
     }
-    let failed = |error: io::Error| format!("cannot change the cgroup {}: {}", parent.display(), describe(&error));
+    let failed = format!("cannot change the cgroup {}", parent.display());
     let is_root = !parent.join("cgroup.type").exists();
     let move_members = || {
         let members = if is_root { Vec::new() } else { processes(parent) };
         if members.iter().any(|pid| !procfs::is_in_own_tree(*pid) && procfs::stat(*pid).is_some()) {
-            return Err(
-                "the shim shares its cgroup with other processes; skep-shim.service gives it its own".to_owned()
-            );
+            bail!("the shim shares its cgroup with other processes; skep-shim.service gives it its own");
         }
         for pid in members {
-            fs::create_dir_all(parent.join(LEAF)).map_err(failed)?;
+            fs::create_dir_all(parent.join(LEAF)).context(&failed)?;
             // The process may have ended. Any other failure shows when the controller is enabled.
             let _ = write(&parent.join(LEAF).join("cgroup.procs"), &pid.to_string());
         }
         Ok(())
     };
-    let enable = || write(&parent.join("cgroup.subtree_control"), &format!("+{controller}"));
-    enable_when_empty(move_members, enable)?.map_err(failed)
+    let enable = || write(&parent.join("cgroup.subtree_control"), &format!("+{controller}")).context(&failed);
+    enable_when_empty(move_members, enable)
 }
 
 /// A task may fork between the listing and its own move. The child stays behind, and the kernel answers `EBUSY`.
 fn enable_when_empty(
-    mut move_members: impl FnMut() -> Result<(), String>,
+    mut move_members: impl FnMut() -> io::Result<()>,
     mut enable: impl FnMut() -> io::Result<()>,
-) -> Result<io::Result<()>, String> {
+) -> io::Result<()> {
     let mut passes = 0;
     loop {
         move_members()?;
         passes += 1;
         match enable() {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && passes < MOVE_PASSES => {}
-            result => return Ok(result),
+            result => return result,
         }
     }
 }
@@ -487,7 +483,7 @@ mod tests {
                 Ok(())
             };
             let enable = || if left.get() == 0 { Ok(()) } else { Err(io::ErrorKind::ResourceBusy.into()) };
-            matches!(enable_when_empty(move_members, enable), Ok(Ok(())))
+            enable_when_empty(move_members, enable).is_ok()
         };
         assert_eq!([1, 3, usize::MAX].map(is_enabled), [true, true, false]);
     }

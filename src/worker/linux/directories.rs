@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::user::Credentials;
 use crate::executor::spec::FileSpec;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::tree;
 
 /// The names are random, because other users can write to the parent directories.
@@ -36,9 +36,9 @@ pub const CONFIGS: &str = "configs";
 
 impl Directories {
     /// Chooses the paths, so that they can be recorded before they exist.
-    pub fn choose(has_files: bool, volume_names: Vec<String>) -> Result<Self, String> {
+    pub fn choose(has_files: bool, volume_names: Vec<String>) -> io::Result<Self> {
         let scratch = ["/var/tmp", "/tmp"].into_iter().find(|dir| is_writable(dir));
-        let scratch = scratch.ok_or("cannot create a scratch directory: neither /var/tmp nor /tmp is writable")?;
+        let scratch = scratch.context("cannot create a scratch directory: neither /var/tmp nor /tmp is writable")?;
         let [files, volumes] = [has_files, !volume_names.is_empty()].map(|has| has.then(choose_on_tmpfs).transpose());
         Ok(Self { scratch: Some(random_name(scratch)), files: files?, volumes: volumes?, volume_names })
     }
@@ -48,26 +48,25 @@ impl Directories {
     }
 
     /// The owner of each file is a pair of numbers by now.
-    pub fn create(&self, secrets: &[FileSpec], configs: &[FileSpec], owner: &Credentials) -> Result<(), String> {
-        let failed = |dir: &Path, error| format!("cannot create {}: {}", dir.display(), describe(&error));
+    pub fn create(&self, secrets: &[FileSpec], configs: &[FileSpec], owner: &Credentials) -> io::Result<()> {
+        let failed = |dir: &Path| format!("cannot create {}", dir.display());
         for dir in self.paths() {
-            DirBuilder::new().mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
+            DirBuilder::new().mode(0o700).create(dir).context(failed(dir))?;
         }
         if let Some(root) = &self.files {
             for (name, files) in [(SECRETS, secrets), (CONFIGS, configs)] {
                 let dir = root.join(name);
                 let created =
                     fs::create_dir(&dir).and_then(|()| fs::set_permissions(&dir, Permissions::from_mode(0o755)));
-                created.map_err(|error| failed(&dir, error))?;
+                created.context(failed(&dir))?;
                 for file in files {
                     write_file(&dir, file, owner)
-                        .map_err(|why| format!("cannot write {:?} in the task's {name}: {why}", file.target.name))?;
+                        .context(format!("cannot write {:?} in the task's {name}", file.target.name))?;
                 }
             }
         }
         // Last, so that the task's user cannot put links in the way of the writes above.
-        self.paths()
-            .try_for_each(|dir| chown(dir, Some(owner.uid), Some(owner.gid)).map_err(|error| failed(dir, error)))
+        self.paths().try_for_each(|dir| chown(dir, Some(owner.uid), Some(owner.gid)).context(failed(dir)))
     }
 
     /// Deletes the secrets and configs, and an empty scratch directory. Returns a scratch directory that has contents,
@@ -93,10 +92,10 @@ fn detach_volumes(dir: &Path) -> io::Result<()> {
 }
 
 /// A path for a new directory of secrets and configs.
-pub fn choose_on_tmpfs() -> Result<PathBuf, String> {
+pub fn choose_on_tmpfs() -> io::Result<PathBuf> {
     let is_tmpfs = |dir: &str| rustix::fs::statfs(dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
     let tmpfs = ["/run", SHARED_MEMORY].into_iter().find(|dir| is_writable(dir) && is_tmpfs(dir));
-    Ok(random_name(tmpfs.ok_or("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?))
+    Ok(random_name(tmpfs.context("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?))
 }
 
 /// Lets a container execute the files of a new, empty directory. Most systems mount `/run` with `noexec`, and some engines keep
@@ -130,19 +129,18 @@ pub fn remove_tree(dir: &Path) {
     }
 }
 
-fn write_file(dir: &Path, file: &FileSpec, owner: &Credentials) -> Result<(), String> {
+fn write_file(dir: &Path, file: &FileSpec, owner: &Credentials) -> io::Result<()> {
     let target = &file.target;
-    let name = Path::new(&target.name).file_name().ok_or("the target has no file name")?;
+    let name = Path::new(&target.name).file_name().context("the target has no file name")?;
     let uid = target.uid.parse().unwrap_or(owner.uid);
     let gid = target.gid.parse().unwrap_or(owner.gid);
     let mut created = File::create_new(dir.join(name)).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => "another target has the same file name".to_owned(),
-        _ => describe(&error),
+        io::ErrorKind::AlreadyExists => io::Error::other("another target has the same file name"),
+        _ => error,
     })?;
-    created.write_all(&file.data.0).map_err(|error| describe(&error))?;
-    created.set_permissions(Permissions::from_mode(target.mode & 0o777)).map_err(|error| describe(&error))?;
-    fchown(&created, Some(uid), Some(gid))
-        .map_err(|error| format!("cannot set its owner to {uid}:{gid}: {}", describe(&error)))
+    created.write_all(&file.data.0)?;
+    created.set_permissions(Permissions::from_mode(target.mode & 0o777))?;
+    fchown(&created, Some(uid), Some(gid)).context(format!("cannot set its owner to {uid}:{gid}"))
 }
 
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;

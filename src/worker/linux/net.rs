@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::programs::run;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::links;
 use skep_base::sys::netlink::{Netlink, text_attribute};
 
@@ -24,15 +25,16 @@ pub const NAMESPACE_DIR: &str = "/var/run/netns";
 pub const FLOOD_MAC: &str = "00:00:00:00:00:00";
 
 /// Runs `work` on a thread in the network namespace of that file. A socket stays in the namespace it was created in.
-pub fn in_namespace<T: Send>(path: &Path, work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+pub fn in_namespace<T: Send>(path: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let mut result = None;
     run_in_namespace(path, Box::new(|| result = Some(work())))?;
     result.expect("the work has run")
 }
 
 /// Not generic, so that the binary has one copy of it.
-fn run_in_namespace(path: &Path, work: Box<dyn FnOnce() + Send + '_>) -> Result<(), String> {
-    let failed = |error: io::Error| format!("cannot enter the network namespace {}: {error}", path.display());
+fn run_in_namespace(path: &Path, work: Box<dyn FnOnce() + Send + '_>) -> io::Result<()> {
+    let failed =
+        |error: io::Error| io::Error::other(format!("cannot enter the network namespace {}: {error}", path.display()));
     let file = File::open(path).map_err(failed)?;
     let enter = || {
         let entered = rustix::thread::move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network));
@@ -55,23 +57,23 @@ pub fn namespaces() -> Vec<String> {
 }
 
 /// Writes files below `/proc/sys/net`. A missing file belongs to a feature that the kernel does not have loaded.
-pub fn set_sysctls(settings: &[(&str, &str)]) -> Result<(), String> {
+pub fn set_sysctls(settings: &[(&str, &str)]) -> io::Result<()> {
     settings.iter().try_for_each(|(name, value)| match fs::write(Path::new("/proc/sys/net").join(name), value) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("cannot set net/{name}: {error}")),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => bail!("cannot set net/{name}: {error}"),
         _ => Ok(()),
     })
 }
 
-pub fn ip(script: &str) -> Result<(), String> {
+pub fn ip(script: &str) -> io::Result<()> {
     run_script("ip", &["-batch", "-"], script)
 }
 
-pub fn bridge(script: &str) -> Result<(), String> {
+pub fn bridge(script: &str) -> io::Result<()> {
     run_script("bridge", &["-batch", "-"], script)
 }
 
 /// Runs a script as one transaction.
-pub fn nft(script: &str) -> Result<(), String> {
+pub fn nft(script: &str) -> io::Result<()> {
     run_script("nft", &["-f", "-"], script)
 }
 
@@ -103,9 +105,8 @@ pub fn has_bridge_filter() -> bool {
     Path::new("/proc/sys/net/bridge").exists()
 }
 
-pub fn addresses(link: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
-    let found =
-        links::list()?.into_iter().find(|it| it.ifname == link).ok_or_else(|| format!("the link {link} is gone"))?;
+pub fn addresses(link: &str) -> io::Result<BTreeSet<Ipv4Addr>> {
+    let found = links::list()?.into_iter().find(|it| it.ifname == link).context(format!("the link {link} is gone"))?;
     let addresses = found.addresses.into_iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,
@@ -114,7 +115,7 @@ pub fn addresses(link: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
 }
 
 /// The hosts that a VXLAN device floods to.
-pub fn peers(vxlan: &str) -> Result<BTreeSet<IpAddr>, String> {
+pub fn peers(vxlan: &str) -> io::Result<BTreeSet<IpAddr>> {
     #[derive(Deserialize)]
     struct Entry {
         mac: String,
@@ -124,12 +125,12 @@ pub fn peers(vxlan: &str) -> Result<BTreeSet<IpAddr>, String> {
     Ok(entries.into_iter().filter(|entry| entry.mac == FLOOD_MAC).filter_map(|entry| entry.dst).collect())
 }
 
-fn query<T: DeserializeOwned>(program: &str, args: &[&str]) -> Result<T, String> {
+fn query<T: DeserializeOwned>(program: &str, args: &[&str]) -> io::Result<T> {
     serde_json::from_slice(run(program, args, "")?.as_bytes())
-        .map_err(|error| format!("cannot read the output of `{program} {}`: {error}", args.join(" ")))
+        .context(format!("cannot read the output of `{program} {}`", args.join(" ")))
 }
 
-fn run_script(program: &str, args: &[&str], script: &str) -> Result<(), String> {
+fn run_script(program: &str, args: &[&str], script: &str) -> io::Result<()> {
     if script.is_empty() { Ok(()) } else { run(program, args, script).map(drop) }
 }
 

@@ -11,6 +11,7 @@ use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
 use skep_base::sys::credentials::NOBODY;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::lookup;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +66,7 @@ impl Accounts {
     }
 
     /// Resolves `USER`, `USER:GROUP` or the default, with further groups.
-    pub fn credentials(&self, spec: &str, further: &[String]) -> Result<Credentials, String> {
+    pub fn credentials(&self, spec: &str, further: &[String]) -> io::Result<Credentials> {
         let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
         let uid = match user {
             "" if self.own_uid != 0 || self.is_image => self.own_uid,
@@ -77,25 +78,18 @@ impl Accounts {
         if self.own_uid != 0 {
             let is_own = |gid: &u32| *gid == self.own_gid || self.own_groups.contains(gid);
             if uid != self.own_uid || gid.is_some_and(|gid| gid != self.own_gid) {
-                return Err(format!(
-                    "cannot run as user {spec:?}: this node runs without root, as uid {}",
-                    self.own_uid
-                ));
+                bail!("cannot run as user {spec:?}: this node runs without root, as uid {}", self.own_uid);
             }
             if let Some((_, name)) = groups.iter().zip(further).find(|(gid, _)| !is_own(gid)) {
-                return Err(format!("cannot add group {name:?}: this node runs without root"));
+                bail!("cannot add group {name:?}: this node runs without root");
             }
             return Ok(Credentials { uid, gid: self.own_gid, groups: None });
         }
         if uid == PROXY && !self.is_image {
-            return Err(format!(
-                "cannot run as user {spec:?}: uid {PROXY} is kept for the proxy, which holds the keys of sites"
-            ));
+            bail!("cannot run as user {spec:?}: uid {PROXY} is kept for the proxy, which holds the keys of sites");
         }
         if uid == skep_base::sys::confined::LEGO_USER && !self.is_image {
-            return Err(format!(
-                "cannot run as user {spec:?}: uid {uid} is kept for lego, which holds DNS credentials"
-            ));
+            bail!("cannot run as user {spec:?}: uid {uid} is kept for lego, which holds DNS credentials");
         }
         // Two names may share a uid, and differ in their groups.
         let entry = rows(&self.passwd, &uid.to_string(), 6)
@@ -117,13 +111,13 @@ impl Accounts {
     /// Resolves a uid that the swarm has given out. It fails if the node has the number for another purpose.
     ///
     /// An account with the [`given_name`] was made for the task, because some programs need an entry in `/etc/passwd`.
-    pub fn given_credentials(&self, uid: u32, further: &[String]) -> Result<Credentials, String> {
+    pub fn given_credentials(&self, uid: u32, further: &[String]) -> io::Result<Credentials> {
         let group = rows(&self.group, &uid.to_string(), 3).find(|row| number(row[2]) == Some(uid)).map(|row| row[0]);
         if let Some(name) = self.name(uid).into_iter().chain(group).find(|name| *name != given_name(uid)) {
-            return Err(format!(
+            bail!(
                 "cannot run as its own user {uid}: on this node that number belongs to {name}; give the service another \
                  user, such as `--user nobody`, or `user: nobody` in its file"
-            ));
+            );
         }
         self.credentials(&format!("{uid}:{uid}"), further)
     }
@@ -132,18 +126,16 @@ impl Accounts {
         find(&self.passwd, "nobody").unwrap_or(NOBODY)
     }
 
-    pub fn uid(&self, user: &str) -> Result<u32, String> {
+    pub fn uid(&self, user: &str) -> io::Result<u32> {
         let other = || number(self.other(user, lookup::other_user)?.split(':').nth(2)?);
-        find(&self.passwd, user)
-            .or_else(other)
-            .ok_or_else(|| format!("user {user:?} is not in {} /etc/passwd", self.whose()))
+        find(&self.passwd, user).or_else(other).context(format!("user {user:?} is not in {} /etc/passwd", self.whose()))
     }
 
-    pub fn gid(&self, group: &str) -> Result<u32, String> {
+    pub fn gid(&self, group: &str) -> io::Result<u32> {
         let other = || self.other(group, lookup::group_id).filter(|id| *id != u32::MAX);
         find(&self.group, group)
             .or_else(other)
-            .ok_or_else(|| format!("group {group:?} is not in {} /etc/group", self.whose()))
+            .context(format!("group {group:?} is not in {} /etc/group", self.whose()))
     }
 
     pub fn name(&self, uid: u32) -> Option<&str> {
@@ -175,9 +167,9 @@ pub fn given_name(uid: u32) -> String {
 }
 
 /// Whether this process could start tasks as their users. The error says why not.
-pub fn check_privileges() -> Result<(), String> {
+pub fn check_privileges() -> io::Result<()> {
     if super::procfs::stat(super::procfs::own_pid()).is_none() {
-        return Err("/proc is not mounted".to_owned());
+        bail!("/proc is not mounted");
     }
     if !geteuid().is_root() {
         return Ok(());
@@ -193,11 +185,11 @@ pub fn check_privileges() -> Result<(), String> {
     let missing: Vec<&str> =
         needed.iter().filter(|(set, _)| !effective.contains(*set)).map(|(_, name)| *name).collect();
     if !missing.is_empty() {
-        return Err(format!("root cannot run tasks as other users without {}", missing.join(", ")));
+        bail!("root cannot run tasks as other users without {}", missing.join(", "));
     }
     let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     match map.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-        [_, _, "1"] => Err("root cannot run tasks as other users: its user namespace has no other user".to_owned()),
+        [_, _, "1"] => bail!("root cannot run tasks as other users: its user namespace has no other user"),
         _ => Ok(()),
     }
 }
@@ -248,7 +240,7 @@ pub const PROXY: u32 = 65_529;
 mod tests {
     use super::*;
 
-    fn check(own_uid: u32, user: &str, groups: &[&str]) -> Result<(u32, u32, Option<Vec<u32>>), String> {
+    fn check(own_uid: u32, user: &str, groups: &[&str]) -> io::Result<(u32, u32, Option<Vec<u32>>)> {
         let accounts = Accounts {
             is_image: false,
             passwd:
@@ -265,10 +257,10 @@ mod tests {
 
     #[test]
     fn root_runs_a_task_as_its_user_or_as_nobody() {
-        assert_eq!(check(0, "", &[]), Ok((99, 98, Some(vec![98]))));
-        assert_eq!(check(0, "web", &["disk"]), Ok((33, 34, Some(vec![4, 6, 34]))));
-        assert_eq!(check(0, "33:disk", &[]), Ok((33, 6, Some(vec![6]))));
-        assert_eq!(check(0, "1234", &[]), Ok((1234, NOBODY, Some(vec![NOBODY]))));
+        assert_eq!(check(0, "", &[]).unwrap(), (99, 98, Some(vec![98])));
+        assert_eq!(check(0, "web", &["disk"]).unwrap(), (33, 34, Some(vec![4, 6, 34])));
+        assert_eq!(check(0, "33:disk", &[]).unwrap(), (33, 6, Some(vec![6])));
+        assert_eq!(check(0, "1234", &[]).unwrap(), (1234, NOBODY, Some(vec![NOBODY])));
         for user in ["ghost", "web:ghost", "4294967295", "-1", "65529"] {
             assert!(check(0, user, &[]).is_err(), "{user}");
         }
@@ -280,19 +272,22 @@ mod tests {
             let accounts = Accounts { is_image: false, ..Accounts::of_image(passwd.to_owned(), group.to_owned()) };
             accounts.given_credentials(55_001, &[]).map(|found| (found.uid, found.gid, found.groups))
         };
-        let own = Ok((55_001, 55_001, Some(vec![55_001])));
-        assert_eq!(check("", ""), own);
-        assert_eq!(check("skep-55001:x:55001:55001::/srv:/bin/sh", "skep-55001:x:55001:"), own);
-        assert!(check("ann:x:55001:100::/home/ann:/bin/sh", "").is_err_and(|error| error.contains("belongs to ann")));
-        assert!(check("", "staff:x:55001:ann").is_err_and(|error| error.contains("`user: nobody`")));
+        let own = (55_001, 55_001, Some(vec![55_001]));
+        assert_eq!(check("", "").unwrap(), own);
+        assert_eq!(check("skep-55001:x:55001:55001::/srv:/bin/sh", "skep-55001:x:55001:").unwrap(), own);
+        assert!(
+            check("ann:x:55001:100::/home/ann:/bin/sh", "")
+                .is_err_and(|error| error.to_string().contains("belongs to ann"))
+        );
+        assert!(check("", "staff:x:55001:ann").is_err_and(|error| error.to_string().contains("`user: nobody`")));
     }
 
     #[test]
     fn without_root_only_the_own_user_and_groups_are_accepted() {
-        assert_eq!(check(33, "", &[]), Ok((33, 34, None)));
-        assert_eq!(check(33, "web:web", &["logs"]), Ok((33, 34, None)));
+        assert_eq!(check(33, "", &[]).unwrap(), (33, 34, None));
+        assert_eq!(check(33, "web:web", &["logs"]).unwrap(), (33, 34, None));
         for (user, groups) in [("root", &[][..]), ("web:disk", &[]), ("", &["disk"])] {
-            assert!(check(33, user, groups).is_err_and(|error| error.contains("without root")), "{user}");
+            assert!(check(33, user, groups).is_err_and(|error| error.to_string().contains("without root")), "{user}");
         }
     }
 }

@@ -1,11 +1,13 @@
 //! The ports that tasks listen on.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::Context as _;
 use skep_base::sys::time::Instant;
 use skep_base::types::object::{PortConfig, Protocol, PublishMode};
 
@@ -27,15 +29,15 @@ impl TaskPorts {
         former: &[PortConfig],
         range: &RangeInclusive<u16>,
         now: Instant,
-    ) -> Result<Vec<PortConfig>, String> {
+    ) -> io::Result<Vec<PortConfig>> {
         let mut by_target = BTreeMap::new();
         for port in wanted {
             if port.protocol == Protocol::Sctp {
-                return Err(format!("cannot publish port {}: SCTP is not supported", port.target_port));
+                bail!("cannot publish port {}: SCTP is not supported", port.target_port);
             }
             let is_fixed = port.publish_mode == PublishMode::Host && port.published_port != 0;
             if is_fixed && *by_target.entry(port.target_port).or_insert(port.published_port) != port.published_port {
-                return Err(format!("a process cannot publish target port {} on two host ports", port.target_port));
+                bail!("a process cannot publish target port {} on two host ports", port.target_port);
             }
         }
         for port in former {
@@ -70,7 +72,7 @@ impl TaskPorts {
 
     /// A random free port. A proxy with an old list may still connect to a port that was released recently, so such a port
     /// is taken only if there is no other, the oldest first.
-    fn draw(&self, range: &RangeInclusive<u16>, now: Instant, is_taken: impl Fn(u32) -> bool) -> Result<u32, String> {
+    fn draw(&self, range: &RangeInclusive<u16>, now: Instant, is_taken: impl Fn(u32) -> bool) -> io::Result<u32> {
         let skipped = OsEntropy.next_u64() as usize % range.len().max(1);
         let rotated = range.clone().skip(skipped).chain(range.clone().take(skipped));
         let is_free = |port: &u16| !is_taken(u32::from(*port)) && can_bind(*port);
@@ -85,7 +87,7 @@ impl TaskPorts {
             released.into_iter().map(|(_, port)| port).find(is_free)
         };
         let port = rotated.filter(is_rested).find(is_free).or_else(oldest);
-        port.map(u32::from).ok_or_else(|| format!("no free port in --task-ports {}-{}", range.start(), range.end()))
+        port.map(u32::from).context(format!("no free port in --task-ports {}-{}", range.start(), range.end()))
     }
 }
 
@@ -146,6 +148,9 @@ mod tests {
         ports.release(&first, now);
         let later: Vec<_> = std::iter::from_fn(|| ports.assign(&wanted, &[], &range, now).ok()).collect();
         assert_eq!(later.iter().position(|assigned| *assigned == first), Some(later.len() - 1));
-        assert_eq!(ports.assign(&wanted, &[], &range, now).unwrap_err(), "no free port in --task-ports 19000-19007");
+        assert_eq!(
+            ports.assign(&wanted, &[], &range, now).unwrap_err().to_string(),
+            "no free port in --task-ports 19000-19007"
+        );
     }
 }

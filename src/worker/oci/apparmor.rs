@@ -1,6 +1,7 @@
 //! The AppArmor profile of containers.
 
 use std::fs;
+use std::io;
 
 use crate::linux::programs;
 use skep_base::sys::child::find_program;
@@ -11,7 +12,7 @@ pub fn lacks_parser() -> bool {
 }
 
 /// Loads the profile unless the kernel has it, and returns its name. `None` on a host that cannot use one.
-pub fn load() -> Result<Option<&'static str>, String> {
+pub fn load() -> io::Result<Option<&'static str>> {
     let Some(is_loaded) = is_loaded(NAME) else { return Ok(None) };
     if !is_enabled() || lacks_parser() {
         return Ok(None);
@@ -25,7 +26,7 @@ pub fn load() -> Result<Option<&'static str>, String> {
 }
 
 /// The profile for a further program in a container that has started with `name`. `aa-remove-unknown` unloads skep's profiles.
-pub fn reload(name: String) -> Result<Option<String>, String> {
+pub fn reload(name: String) -> io::Result<Option<String>> {
     if is_loaded(&name) == Some(true) { Ok(Some(name)) } else { Ok(load()?.map(str::to_owned)) }
 }
 

@@ -1,19 +1,20 @@
 //! The node's devices that a container gets.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use super::config::Device;
-use super::paths::cannot;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::devices;
 
 /// A source may be a link to a device, or a directory of devices.
-pub fn resolve(wanted: &devices::Device) -> Result<Vec<Device>, String> {
-    let source = fs::canonicalize(&wanted.source).map_err(cannot(&format!("use the device {}", wanted.source)))?;
+pub fn resolve(wanted: &devices::Device) -> io::Result<Vec<Device>> {
+    let source = fs::canonicalize(&wanted.source).context(format!("cannot use the device {}", wanted.source))?;
     let mut found = Vec::new();
     collect(&source, Path::new(&wanted.target), &wanted.access, &mut found);
-    if found.is_empty() { Err(format!("{} is not a device, and holds none", wanted.source)) } else { Ok(found) }
+    if found.is_empty() { bail!("{} is not a device, and holds none", wanted.source) } else { Ok(found) }
 }
 
 pub fn exists(source: &str) -> bool {

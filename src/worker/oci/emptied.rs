@@ -53,7 +53,7 @@ pub fn look_before_start(contents: &Path) -> bool {
 }
 
 /// Fails if the volume `name` was emptied, unless a task that still uses it may have done that.
-pub fn check(name: &str, is_emptied: impl Fn() -> bool, is_in_use: impl FnOnce() -> bool) -> Result<(), String> {
+pub fn check(name: &str, is_emptied: impl Fn() -> bool, is_in_use: impl FnOnce() -> bool) -> io::Result<()> {
     if !is_emptied() || is_in_use() {
         return Ok(());
     }
@@ -61,11 +61,11 @@ pub fn check(name: &str, is_emptied: impl Fn() -> bool, is_in_use: impl FnOnce()
     if !is_emptied() {
         return Ok(());
     }
-    Err(format!(
+    bail!(
         "{}: it is empty, but had files when its last task ended; bring its data back, or start without it after `skep \
          volume accept {name}`",
         vanished(name)
-    ))
+    )
 }
 
 /// Returns the path of the marker, or `None` if `contents` is not the directory of a volume.

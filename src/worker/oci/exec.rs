@@ -18,11 +18,11 @@ use serde::Deserialize;
 
 use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_STATE, runtime_error};
 use super::config::{ConsoleSize, Process};
-use super::paths::cannot;
 use super::{apparmor, launch, terminal};
 use crate::executor::container::environment;
 use crate::linux::mark::Mark;
 use crate::linux::spawn;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::stream::{ExecSpec, WindowSize};
 
 /// A child of this process in a session of its own.
@@ -37,11 +37,11 @@ pub struct Program {
 }
 
 /// The working directory is the container's bundle. This process must have only one thread.
-pub fn start(spec: &ExecSpec) -> Result<Program, String> {
-    let plan = Bundle(Path::new(".")).plan().map_err(cannot("read the container's plan"))?;
+pub fn start(spec: &ExecSpec) -> io::Result<Program> {
+    let plan = Bundle(Path::new(".")).plan().context("cannot read the container's plan")?;
     let process = process(spec, &plan)?;
     let mark = Mark::set();
-    let start = || {
+    let start = || -> io::Result<_> {
         prepare()?;
         let Some(size) = spec.terminal else {
             let input = io::pipe()?;
@@ -59,11 +59,11 @@ pub fn start(spec: &ExecSpec) -> Result<Program, String> {
         resize(&master, size);
         Ok(Program { pid, input: master.try_clone()?, stdout: master, stderr: None, mark })
     };
-    start().map_err(cannot::<io::Error>("start the program"))
+    start().context("cannot start the program")
 }
 
 /// Runs the health check with this process's output, and returns its exit code. It has the conditions of [`start`].
-pub fn probe() -> Result<i32, String> {
+pub fn probe() -> io::Result<i32> {
     let run = || {
         let plan = Bundle(Path::new(".")).plan()?;
         let process = serde_json::from_slice(&fs::read(PROBE)?)?;
@@ -72,7 +72,7 @@ pub fn probe() -> Result<i32, String> {
         prepare()?;
         run_runtime(&plan, process, Streams::Own([input.into(), output()?, output()?])).map(wait)
     };
-    run().map_err(cannot("start the health check"))
+    run().context("cannot start the health check")
 }
 
 /// The exit code as a shell shows it. Also reaps the orphans that this process inherits meanwhile.
@@ -106,7 +106,7 @@ fn prepare() -> io::Result<()> {
 /// Returns the pid of the program.
 fn run_runtime(plan: &Plan, mut process: Process, streams: Streams<'_>) -> io::Result<Pid> {
     let profile = process.apparmor_profile.take().map(apparmor::reload);
-    process.apparmor_profile = profile.transpose().map_err(io::Error::other)?.flatten();
+    process.apparmor_profile = profile.transpose()?.flatten();
     // crun 1.8 leaves the program the score that it inherits.
     process.oom_score_adj.iter().try_for_each(|score| fs::write("/proc/self/oom_score_adj", score.to_string()))?;
     // The variables may hold passwords.
@@ -159,13 +159,13 @@ fn state_root(plan: &Plan) -> io::Result<PathBuf> {
 }
 
 /// The container's first process, with the changes of the spec.
-fn process(spec: &ExecSpec, plan: &Plan) -> Result<Process, String> {
+fn process(spec: &ExecSpec, plan: &Plan) -> io::Result<Process> {
     #[derive(Deserialize)]
     struct Saved {
         process: Process,
     }
-    let read = || Ok(serde_json::from_slice::<Saved>(&fs::read(CONFIG)?)?.process);
-    let mut process = read().map_err(cannot::<io::Error>("read the container's configuration"))?;
+    let read = || io::Result::Ok(serde_json::from_slice::<Saved>(&fs::read(CONFIG)?)?.process);
+    let mut process = read().context("cannot read the container's configuration")?;
     process.args = spec.argv.clone();
     process.terminal = spec.terminal.is_some();
     process.console_size = spec.terminal.map(|size| ConsoleSize { height: size.rows, width: size.columns });
@@ -173,7 +173,7 @@ fn process(spec: &ExecSpec, plan: &Plan) -> Result<Process, String> {
         process.cwd = Path::new("/").join(&spec.dir);
     }
     if !spec.user.is_empty() {
-        let pid = Bundle(Path::new(".")).pid(PID).ok_or("the container is not running")?;
+        let pid = Bundle(Path::new(".")).pid(PID).context("the container is not running")?;
         let (user, home) =
             launch::resolve_user(Path::new(&format!("/proc/{pid}/root")), &spec.user, &plan.description.groups)?;
         process.user = user;

@@ -3,6 +3,7 @@
 //! Its bind mount would else lead to the empty mount point, for the container's whole life.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use super::bundle::WAITING;
 use skep_base::sys::time::monotonic;
 
 /// For a launcher in the host's mount namespace. `source` is the path that the container will bind.
-pub fn wait_for(source: &Path) -> Result<(), String> {
+pub fn wait_for(source: &Path) -> io::Result<()> {
     let deadline = monotonic() + PATIENCE;
     let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     while let Some(point) = missing(&resolve(source), &read("/etc/fstab"), || read("/proc/self/mounts"), resolve) {
         let cause = format!("{} is in /etc/fstab, but is not mounted", point.display());
         if monotonic() >= deadline {
-            return Err(format!("{cause}; mount it, or give its entry the option noauto"));
+            bail!("{cause}; mount it, or give its entry the option noauto");
         }
         // It only explains the wait.
         let _ = fs::write(WAITING, format!("waiting for a disk: {cause}"));

@@ -4,7 +4,7 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use crate::oci::paths::cannot;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::survey::{Found, SourceKind};
 use skep_base::types::workload::volumes::paths::{has_only_placeholders, has_parent_step, split_managed};
 
@@ -36,9 +36,9 @@ impl MountTable {
     }
 
     /// Resolves a path, and stops as soon as it leads to a network file system.
-    pub fn follow(&self, path: &Path) -> Result<Resolved, String> {
+    pub fn follow(&self, path: &Path) -> io::Result<Resolved> {
         let resolved = std::path::absolute(path).and_then(|path| self.walk(path));
-        match resolved.map_err(cannot(&format!("look at {}", path.display())))? {
+        match resolved.context(format!("cannot look at {}", path.display()))? {
             // Resolving the path has triggered an automount. Only a reloaded mount table shows the new file system.
             Resolved::Local(path, _) if self.kind_at(&path) == "autofs" && Self::load().is_remote(&path) => {
                 Ok(Resolved::Remote)
@@ -49,7 +49,7 @@ impl MountTable {
 
     /// Returns what a survey reports about a path, except its writers. Returns `None` if the path is missing, or if a
     /// crash has left its contents incomplete.
-    pub fn survey(&self, path: &Path) -> Result<Option<Found>, String> {
+    pub fn survey(&self, path: &Path) -> io::Result<Option<Found>> {
         if self.has_forbidden_link(path) {
             return Ok(Some(Found { has_forbidden_link: true, ..Found::default() }));
         }
@@ -88,7 +88,7 @@ impl MountTable {
     }
 
     /// Returns the mount point of the file system that has `path`, or that would have it if it existed.
-    pub fn point_of(&self, path: &Path) -> Result<Option<String>, String> {
+    pub fn point_of(&self, path: &Path) -> io::Result<Option<String>> {
         let resolved = self.follow(path)?;
         Ok(self.mount_at(resolved.path().unwrap_or(path)).map(|(point, _)| point.display().to_string()))
     }

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::executor::access::Reply;
 use crate::executor::stores::StoreSetup;
 use crate::image::LayerJob;
 use skep_base::types::workload::backup::order::Order;
@@ -76,6 +77,11 @@ pub enum Job {
     AdmitNodes,
     /// Probes the other nodes as this node. Answered with a `PathReport`.
     TestPaths(NodeId, PathTest),
+}
+
+/// Sends the outcome of a job as a [`Reply`].
+pub fn reply<T: Serialize>(connection: &UnixStream, result: io::Result<T>) -> io::Result<()> {
+    send(connection, &Reply::from(result))
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

@@ -14,26 +14,27 @@ use rustix::process::{Resource, getrlimit};
 
 use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTIME_STATE};
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
-use super::paths::{cannot, read_below};
+use super::paths::read_below;
 use super::seccomp::Profile;
 use super::{apparmor, attach, capabilities, devices, filters, mounts, runtime, targets, terminal};
 use crate::executor::container::Description;
 use crate::linux::cgroup::MemoryLimits;
 use crate::linux::procfs::kernel_version;
 use crate::linux::user::Accounts;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::order::Order as _;
 use skep_base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
 use skep_base::types::workload::devices::HostAccess;
 
 /// The container inherits this process's standard output and standard error.
-pub fn run(cgroup: &Path) -> Result<Infallible, String> {
-    let plan = Bundle(Path::new(".")).plan().map_err(cannot("read its plan"))?;
-    let mut command = command(&plan).map_err(cannot("prepare its input and output"))?;
+pub fn run(cgroup: &Path) -> io::Result<Infallible> {
+    let plan = Bundle(Path::new(".")).plan().context("cannot read its plan")?;
+    let mut command = command(&plan).context("cannot prepare its input and output")?;
     let mut config = configure(&plan, cgroup)?;
     if plan.description.awaits_client {
         let user = config.process.user.clone();
         let taken = attach::take(&mut command, &mut config.process, |pipe| give_stream(pipe, &user));
-        taken.map_err(cannot("take the streams of its client"))?;
+        taken.context("cannot take the streams of its client")?;
     }
     for stream in &[io::stdout().as_fd(), io::stderr().as_fd()] {
         give_stream(stream, &config.process.user);
@@ -54,8 +55,8 @@ pub fn run(cgroup: &Path) -> Result<Infallible, String> {
         }
         fs::write(CONFIG, serde_json::to_vec(&config)?)
     };
-    write().map_err(cannot("write its configuration"))?;
-    Err(cannot(&format!("run {}", plan.runtime.display()))(command.exec()))
+    write().context("cannot write its configuration")?;
+    Err(command.exec()).context(format!("cannot run {}", plan.runtime.display()))
 }
 
 fn command(plan: &Plan) -> io::Result<Command> {
@@ -75,7 +76,7 @@ fn command(plan: &Plan) -> io::Result<Command> {
     Ok(command)
 }
 
-fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
+fn configure(plan: &Plan, cgroup: &Path) -> io::Result<Config> {
     let Description {
         entrypoint,
         args,
@@ -109,7 +110,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         open_stdin: _,
         awaits_client: _,
     } = plan.description.clone();
-    let available = rustix::thread::capabilities(None).map_err(cannot("read the shim's capabilities"))?.permitted;
+    let available = rustix::thread::capabilities(None).context("cannot read the shim's capabilities")?.permitted;
     let capabilities = match is_privileged {
         true => capabilities::resolve(&["ALL".to_owned()], &[], available),
         false => capabilities::resolve(&capability_add, &capability_drop, available),
@@ -147,7 +148,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
     linux.rootfs_propagation = mounts::root_propagation(&mounts).unwrap_or(linux.rootfs_propagation);
     let is_unconfined = is_privileged || privileges.apparmor == Some(Apparmor::Disabled);
     let profile = if is_unconfined { None } else { apparmor::load()? };
-    let mut mounts = with_standard(plan, mounts).map_err(cannot("write its hosts and resolv.conf"))?;
+    let mut mounts = with_standard(plan, mounts).context("cannot write its hosts and resolv.conf")?;
     targets::settle(Path::new(ROOTFS), &mut mounts)?;
     let (user, home) = resolve_user(Path::new(ROOTFS), &user, &groups)?;
     let process = Process {
@@ -179,7 +180,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
 }
 
 /// `USER` or `USER:GROUP` by the accounts of the file system at `root`, and that user's home.
-pub fn resolve_user(root: &Path, user: &str, groups: &[String]) -> Result<(User, PathBuf), String> {
+pub fn resolve_user(root: &Path, user: &str, groups: &[String]) -> io::Result<(User, PathBuf)> {
     let accounts = Accounts::of_image(read_below(root, "/etc/passwd")?, read_below(root, "/etc/group")?);
     let found = accounts.credentials(user, groups)?;
     let home = accounts.home(found.uid).filter(|home| home != Path::new("")).unwrap_or_else(|| "/".into());
@@ -203,7 +204,7 @@ pub fn give_stream(stream: &impl AsFd, user: &User) {
     }
 }
 
-fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> Result<Option<Profile>, String> {
+fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> io::Result<Option<Profile>> {
     match &privileges.seccomp {
         None | Some(Seccomp::Default) => Ok(Some(Profile::standard(capabilities))),
         Some(Seccomp::Custom(json)) => Profile::custom(json, capabilities, kernel_version()).map(Some),

@@ -16,20 +16,21 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 
 use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITABLE};
 use super::copy_up::copy_up;
-use super::paths::{cannot, create_below, open_below, open_without_links, path_of};
+use super::paths::{create_below, open_below, open_without_links, path_of};
 use super::volumes::{self, Volumes};
 use super::{config, fstab, targets};
 use crate::executor::container::{is_docker_socket, tmpfs_options};
 use crate::image::layer_dir;
 use crate::linux::procfs::kernel_version;
 use crate::linux::{spawn, user};
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
 use skep_base::types::workload::volumes::given;
 use skep_base::types::workload::volumes::paths::split_managed;
 
 /// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
-pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, String> {
-    let failed = |mount: &Mount, why| format!("mount {}: {why}", mount.target);
+pub fn prepare(plan: &Plan, mounts: &[Mount]) -> io::Result<Vec<config::Mount>> {
+    let named = |mount: &Mount| format!("mount {}", mount.target);
     for mount in mounts {
         let source = match &mount.kind {
             MountKind::Bind(_) => Some(mount.source.clone()),
@@ -37,7 +38,7 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
             _ => None,
         };
         let source = source.filter(|source| source.starts_with('/') && !source.starts_with("//"));
-        source.map_or(Ok(()), |source| fstab::wait_for(Path::new(&source))).map_err(|why| failed(mount, why))?;
+        source.map_or(Ok(()), |source| fstab::wait_for(Path::new(&source))).context(named(mount))?;
     }
     // A copy that is made now stays a peer of the host's mount, when all others stop propagating.
     let mut shared = BTreeMap::new();
@@ -45,42 +46,45 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
         mounts.iter().enumerate().filter(|(_, it)| !(is_docker_socket(it) && plan.api_socket.is_some()))
     {
         if let MountKind::Bind(options) = &mount.kind {
-            shared.extend(
-                open_source(&mount.source, options).map_err(|why| failed(mount, why))?.map(|tree| (index, tree)),
-            );
+            shared.extend(open_source(&mount.source, options).context(named(mount))?.map(|tree| (index, tree)));
         }
     }
-    spawn::unshare_mounts().map_err(cannot("create a mount namespace"))?;
+    spawn::unshare_mounts().context("cannot create a mount namespace")?;
     rustix::mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM)
-        .map_err(cannot("create a mount namespace"))?;
+        .context("cannot create a mount namespace")?;
     mount_root(plan).map_err(|error| {
         let is_unsupported = matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NODEV));
         let hint = "; it needs overlayfs, and a data directory on a local file system such as ext4, XFS or Btrfs";
-        cannot("mount the image")(error) + if is_unsupported { hint } else { "" }
+        io::Error::other(format!(
+            "cannot mount the image: {}{}",
+            describe(&error),
+            if is_unsupported { hint } else { "" }
+        ))
     })?;
-    complete_root(plan).map_err(cannot("prepare the image's /proc, /sys and /dev"))?;
+    complete_root(plan).context("cannot prepare the image's /proc, /sys and /dev")?;
     let mut convert = |index: usize, mount: &Mount| match (&mount.kind, &plan.api_socket) {
         (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, mount.read_only)),
-        (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).map_err(cannot("bind it")),
+        (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).context("cannot bind it"),
         (MountKind::Volume(options), _) => {
             Ok(config::Mount::bind(volume(index, mount, options)?, &mount.target, mount.read_only))
         }
         (MountKind::Tmpfs(options), _) => Ok(tmpfs(mount, options, mounts)),
-        (MountKind::Npipe | MountKind::Cluster, _) => Err("its type is not supported".to_owned()),
+        (MountKind::Npipe | MountKind::Cluster, _) => bail!("its type is not supported"),
     };
     // The image's volumes come last. Through a link, one would cover another mount, or copy the same files again.
     let mut taken = BTreeSet::new();
     let mut converted = Vec::new();
     for (index, mount) in mounts.iter().enumerate() {
-        let is_distinct = taken.insert(targets::resolve(Path::new(ROOTFS), &[], Path::new(&mount.target)));
+        let resolved = targets::resolve(Path::new(ROOTFS), &[], Path::new(&mount.target));
+        let is_distinct = resolved.ok().is_none_or(|path| taken.insert(path));
         let is_anonymous = mount.source.is_empty() && matches!(mount.kind, MountKind::Volume(_));
         match &mount.kind {
             // It is not mounted, but it must exist, because it gets a claim.
             MountKind::Volume(options) if !is_distinct && given::is_of_image(mount) => {
-                Volumes::of(Path::new(DATA_DIR)).open(&mount.source, options).map_err(|why| failed(mount, why))?;
+                Volumes::of(Path::new(DATA_DIR)).open(&mount.source, options).context(named(mount))?;
             }
             _ if !is_distinct && is_anonymous => {}
-            _ => converted.push(convert(index, mount).map_err(|why| failed(mount, why))?),
+            _ => converted.push(convert(index, mount).context(named(mount))?),
         }
     }
     Ok(converted)
@@ -168,26 +172,24 @@ fn final_options(options: &str) -> String {
 
 /// Checks or creates the source of a bind mount. Returns a copy of its mounts if they must propagate back to the host,
 /// or if the path is a managed one, in which another task could put a link before the runtime mounts it.
-fn open_source(source: &str, options: &BindOptions) -> Result<Option<OwnedFd>, String> {
+fn open_source(source: &str, options: &BindOptions) -> io::Result<Option<OwnedFd>> {
     if let Some((directory, rest)) = split_managed(Path::new(source)) {
         let opened = open_without_links(&directory, rest, options.create_mountpoint);
         let tree = opened.and_then(|opened| copy_tree(&path_of(&opened).to_string_lossy()));
-        return tree.map(Some).map_err(cannot(&format!("use {source}")));
+        return tree.map(Some).context(format!("cannot use {source}"));
     }
     match fs::metadata(source) {
-        _ if !source.starts_with('/') => return Err(format!("the source {source:?} is not an absolute path")),
-        Err(_) if options.create_mountpoint => {
-            fs::create_dir_all(source).map_err(cannot(&format!("create {source}")))?
-        }
+        _ if !source.starts_with('/') => bail!("the source {source:?} is not an absolute path"),
+        Err(_) if options.create_mountpoint => fs::create_dir_all(source).context(format!("cannot create {source}"))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(format!("bind source path does not exist: {source}"));
+            bail!("bind source path does not exist: {source}");
         }
-        Err(error) => return Err(cannot(&format!("use {source}"))(error)),
+        Err(error) => return Err(error).context(format!("cannot use {source}")),
         Ok(_) => {}
     }
     let is_shared = matches!(options.propagation, MountPropagation::Shared | MountPropagation::Rshared)
         && Path::new(source).is_dir();
-    is_shared.then(|| copy_tree(source)).transpose().map_err(cannot("share it"))
+    is_shared.then(|| copy_tree(source)).transpose().context("cannot share it")
 }
 
 /// A copy of the mounts at and below a directory, attached nowhere.
@@ -233,7 +235,7 @@ fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<Owned
 }
 
 /// Returns the path that has the volume's contents.
-fn volume(index: usize, mount: &Mount, wanted: &VolumeOptions) -> Result<PathBuf, String> {
+fn volume(index: usize, mount: &Mount, wanted: &VolumeOptions) -> io::Result<PathBuf> {
     let all = Volumes::of(Path::new(DATA_DIR));
     let name = &mount.source;
     let named = (!name.is_empty()).then(|| all.open(name, wanted)).transpose()?;
@@ -249,13 +251,13 @@ fn volume(index: usize, mount: &Mount, wanted: &VolumeOptions) -> Result<PathBuf
         }
         _ => (own_directory(ANONYMOUS_VOLUMES, index), None),
     };
-    let contents = contents.map_err(cannot("create the volume"))?;
+    let contents = contents.context("cannot create the volume")?;
     if !options.is_empty() {
         volumes::mount(&options, &contents)?;
     }
     if !wanted.subpath.is_empty() {
         return subpath(index, &contents, &wanted.subpath)
-            .map_err(cannot(&format!("use the subpath {}", wanted.subpath)));
+            .context(format!("cannot use the subpath {}", wanted.subpath));
     }
     // No process runs in the image yet, so the path stays what it was resolved to.
     if !wanted.no_copy
@@ -263,7 +265,7 @@ fn volume(index: usize, mount: &Mount, wanted: &VolumeOptions) -> Result<PathBuf
     {
         let copied = fs::read_link(path_of(&source))
             .and_then(|source| copy_up(&source, &contents, staging.as_deref(), options.is_empty()));
-        copied.map_err(cannot("copy the image's files into the empty volume (volume-nocopy skips that)"))?;
+        copied.context("cannot copy the image's files into the empty volume (volume-nocopy skips that)")?;
     }
     Ok(contents)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags};
 use rustix::io::Errno;
 
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 
 /// Resolves `path` as if `root` were `/`. The descriptor only names the file, so no device or FIFO is opened.
 pub fn open_below(root: &Path, path: &Path) -> io::Result<OwnedFd> {
@@ -61,7 +61,7 @@ pub fn path_of(descriptor: &OwnedFd) -> PathBuf {
 }
 
 /// The beginning of a regular file; empty if there is none. Refuses what could block, or show the state of the kernel.
-pub fn read_below(root: &Path, path: &str) -> Result<String, String> {
+pub fn read_below(root: &Path, path: &str) -> io::Result<String> {
     let Ok(found) = open_below(root, Path::new(path)) else { return Ok(String::new()) };
     let read = || {
         let file = fs::metadata(path_of(&found))?;
@@ -74,12 +74,7 @@ pub fn read_below(root: &Path, path: &str) -> Result<String, String> {
         File::from(opened).take(file.len().min(MAX_TEXT_BYTES)).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    read().map_err(cannot(&format!("read the container's {path}")))
-}
-
-/// Turns an error into `cannot ATTEMPT: why`.
-pub fn cannot<E: Into<io::Error>>(attempt: &str) -> impl Fn(E) -> String {
-    move |error| format!("cannot {attempt}: {}", describe(&error.into()))
+    read().context(format!("cannot read the container's {path}"))
 }
 
 const SYSFS_MAGIC: FsWord = 0x6265_6572;
@@ -101,7 +96,7 @@ mod tests {
         rustix::fs::mkfifoat(rustix::fs::CWD, root.join("fifo"), Mode::RWXU).unwrap();
         assert_eq!(["/up", "/absolute"].map(|path| read_below(&root, path).unwrap()), ["inside", ""]);
         for (root, path) in [(root.as_path(), "/fifo"), (Path::new("/"), "/proc/version")] {
-            assert!(read_below(root, path).unwrap_err().contains("not a regular file"), "{path}");
+            assert!(read_below(root, path).unwrap_err().to_string().contains("not a regular file"), "{path}");
         }
         std::os::unix::fs::symlink("..", root.join("parent")).unwrap();
         create_below(&root, Path::new("/parent/a/b")).unwrap();

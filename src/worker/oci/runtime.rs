@@ -11,10 +11,10 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags};
 
 use super::bundle::{Bundle, RUNTIME_STATE};
 use super::config::Mount;
-use super::paths::cannot;
 use crate::linux::procfs::kernel_version;
 use crate::linux::spawn;
 use skep_base::sys::child::find_program;
+use skep_base::sys::error::Context as _;
 
 /// The runtime that is tried first.
 pub fn installed() -> Option<PathBuf> {
@@ -45,31 +45,32 @@ pub fn mount_read_only(crun: &Path, mounts: &[Mount]) -> io::Result<()> {
 }
 
 /// Says what this machine lacks to run containers, and which package has it.
-pub fn check_requirements() -> Result<(), String> {
+pub fn check_requirements() -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
-        return Err("built-in containers need root".to_owned());
+        bail!("built-in containers need root");
     }
-    installed().ok_or("built-in containers need a runtime: install the package crun or runc")?;
+    installed().context("built-in containers need a runtime: install the package crun or runc")?;
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables")] {
         find_program(program)
-            .map_err(|_| format!("built-in containers need `{program}`: install the package {package}"))?;
+            .ok()
+            .context(format!("built-in containers need `{program}`: install the package {package}"))?;
     }
     // For `openat2`.
     if kernel_version() < (5, 6) {
-        return Err("built-in containers need Linux 5.6 or newer".to_owned());
+        bail!("built-in containers need Linux 5.6 or newer");
     }
     Ok(())
 }
 
 /// The static program that `--init` puts in front of a container's command.
-pub fn init_program() -> Result<PathBuf, String> {
+pub fn init_program() -> io::Result<PathBuf> {
     let found = ["tini-static", "catatonit", "docker-init"].into_iter().find_map(|name| find_program(name).ok());
     let found = found.or_else(|| RPM_INITS.into_iter().map(PathBuf::from).find(|path| path.is_file()));
-    found.ok_or_else(|| "--init needs the package catatonit or tini on the node".to_owned())
+    found.context("--init needs the package catatonit or tini on the node")
 }
 
 /// For a helper process in a bundle. The runtime makes sure that the pid is still the container's.
-pub fn kill(signal: i32) -> Result<(), String> {
+pub fn kill(signal: i32) -> io::Result<()> {
     let run = || {
         let plan = Bundle(Path::new(".")).plan()?;
         let mut command = Command::new(plan.runtime);
@@ -78,7 +79,7 @@ pub fn kill(signal: i32) -> Result<(), String> {
             command.args(["kill", &plan.task.to_string(), &signal.to_string()]).stdin(Stdio::null()).output()?;
         succeeded(&output)
     };
-    run().map_err(cannot("send the signal"))
+    run().context("cannot send the signal")
 }
 
 fn succeeded(output: &Output) -> io::Result<()> {

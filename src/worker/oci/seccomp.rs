@@ -1,11 +1,13 @@
 //! The seccomp filter of a container: the default one, or a profile in Docker's format. No I/O.
 
 use std::collections::BTreeSet;
+use std::io;
 
 use serde::{Deserialize, Serialize};
 
 use super::syscalls::{BY_CAPABILITY, ORDINARY};
 use crate::linux::procfs::version;
+use skep_base::sys::error::Context as _;
 use skep_base::text;
 
 /// Read in Docker's format, and written in the runtime's, which lacks the conditions.
@@ -110,10 +112,9 @@ impl Profile {
     }
 
     /// Keeps the rules whose conditions hold for this container on the `kernel` with that version.
-    pub fn custom(json: &[u8], capabilities: &BTreeSet<String>, kernel: (u32, u32)) -> Result<Self, String> {
+    pub fn custom(json: &[u8], capabilities: &BTreeSet<String>, kernel: (u32, u32)) -> io::Result<Self> {
         let json = text::decode_lossy(json);
-        let mut profile: Self = serde_json::from_slice(json.as_bytes())
-            .map_err(|error| format!("the seccomp profile is invalid: {error}"))?;
+        let mut profile: Self = serde_json::from_slice(json.as_bytes()).context("the seccomp profile is invalid")?;
         let (name, architectures) = own_architecture();
         let is_own = |it: &Architecture| it.architecture.strip_prefix("SCMP_ARCH_") == architectures.first().copied();
         if let Some(own) = profile.arch_map.take().into_iter().flatten().find(is_own) {
@@ -187,6 +188,6 @@ mod tests {
         for saved in text::as_editors_save("{\n\"defaultAction\": \"SCMP_ACT_LOG\"}\n") {
             assert_eq!(Profile::custom(&saved, &[].into(), (6, 2)).unwrap().default_action, "SCMP_ACT_LOG");
         }
-        assert!(Profile::custom(b"{}", &[].into(), (6, 2)).unwrap_err().contains("defaultAction"));
+        assert!(Profile::custom(b"{}", &[].into(), (6, 2)).unwrap_err().to_string().contains("defaultAction"));
     }
 }

@@ -5,15 +5,16 @@
 //! runtime gets paths without links.
 
 use std::fs;
+use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use super::config::Mount;
-use super::paths::cannot;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::docker_socket::clean;
 use skep_base::types::workload::volumes::system::is_reserved;
 
 /// Replaces each destination by where it leads. `mounts` are in the order in which the runtime mounts them.
-pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> Result<(), String> {
+pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> io::Result<()> {
     for index in 0..mounts.len() {
         let named = clean(&Path::new("/").join(&mounts[index].destination).to_string_lossy());
         mounts[index].destination = match is_reserved(&named) {
@@ -28,16 +29,16 @@ pub(super) fn settle(root: &Path, mounts: &mut [Mount]) -> Result<(), String> {
 
 /// A descriptor of the runtime would be a working directory outside the container (CVE-2024-21626). This guards only the first
 /// process: the container can change the path before an exec.
-pub(super) fn working_directory(root: &Path, mounts: &[Mount], dir: &Path) -> Result<PathBuf, String> {
+pub(super) fn working_directory(root: &Path, mounts: &[Mount], dir: &Path) -> io::Result<PathBuf> {
     let found = resolve(root, mounts, dir)?;
     match found.parent().is_some_and(|parent| parent.starts_with("/proc")) || found.starts_with("/dev/fd") {
-        true => Err(format!("the working directory {dir:?} leads into /proc; choose another with --workdir")),
+        true => bail!("the working directory {dir:?} leads into /proc; choose another with --workdir"),
         false => Ok(found),
     }
 }
 
 /// Where `path` leads in the image at `root`, once it has `mounts`. The path need not exist.
-pub(super) fn resolve(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
+pub(super) fn resolve(root: &Path, mounts: &[Mount], path: &Path) -> io::Result<PathBuf> {
     let mut found = PathBuf::from("/");
     let mut rest = path.to_owned();
     let mut links = 0;
@@ -59,7 +60,7 @@ pub(super) fn resolve(root: &Path, mounts: &[Mount], path: &Path) -> Result<Path
             links += 1;
         }
     }
-    Err(format!("{:.200} is too long, or has too many links", format!("{path:?}")))
+    bail!("{:.200} is too long, or has too many links", format!("{path:?}"))
 }
 
 fn is_file(mount: &Mount) -> bool {
@@ -67,7 +68,7 @@ fn is_file(mount: &Mount) -> bool {
 }
 
 /// Images link their log files to `/dev/stdout` and the like. A file that the service mounts there replaces the link.
-fn file_destination(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
+fn file_destination(root: &Path, mounts: &[Mount], path: &Path) -> io::Result<PathBuf> {
     let found = resolve(root, mounts, path)?;
     if !is_reserved(&found) {
         return Ok(found);
@@ -76,7 +77,7 @@ fn file_destination(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBu
     let link = resolve(root, mounts, parent)?.join(name);
     if !is_reserved(&link) && !mounts.iter().any(|mount| link.starts_with(&mount.destination)) {
         let in_image = root.join(link.strip_prefix("/").expect("a resolved path is absolute"));
-        return fs::remove_file(in_image).map(|()| link).map_err(cannot(&format!("replace the link {path:?}")));
+        return fs::remove_file(in_image).map(|()| link).context(format!("cannot replace the link {path:?}"));
     }
     // A link in a volume is the user's data, and stays. These two paths confine nothing.
     match found.to_str() {
@@ -85,10 +86,10 @@ fn file_destination(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBu
     }
 }
 
-fn unreserved(root: &Path, mounts: &[Mount], path: &Path) -> Result<PathBuf, String> {
+fn unreserved(root: &Path, mounts: &[Mount], path: &Path) -> io::Result<PathBuf> {
     let found = resolve(root, mounts, path)?;
     match is_reserved(&found) {
-        true => Err(format!("a link in the image or in a mount leads {path:?} to {found:?}, which is reserved")),
+        true => bail!("a link in the image or in a mount leads {path:?} to {found:?}, which is reserved"),
         false => Ok(found),
     }
 }
@@ -127,15 +128,17 @@ mod tests {
             settle(image.path(), &mut mounts).map(|()| mounts[1].destination.clone())
         };
         for (target, found) in [("/v/new", "/data/new"), ("/dev/log", "/dev/log"), ("/d/shm", "/dev/shm")] {
-            assert_eq!(check(target), Ok(found.into()));
+            assert_eq!(check(target).unwrap(), Path::new(found));
         }
         for target in ["/d", "/up", "/up/sys", "/far", "/data/link/kernel"] {
-            assert!(check(target).unwrap_err().contains("is reserved"), "{target}");
+            assert!(check(target).unwrap_err().to_string().contains("is reserved"), "{target}");
         }
-        assert!(check("/loop").unwrap_err().contains("too many links"));
+        assert!(check("/loop").unwrap_err().to_string().contains("too many links"));
         let enter = |dir: &str| working_directory(image.path(), &[], Path::new(dir));
-        assert_eq!(enter("/up"), Ok("/".into()));
-        assert!(["/fd/7", "/proc/self/cwd"].iter().all(|dir| enter(dir).unwrap_err().contains("into /proc")));
+        assert_eq!(enter("/up").unwrap(), Path::new("/"));
+        assert!(
+            ["/fd/7", "/proc/self/cwd"].iter().all(|dir| enter(dir).unwrap_err().to_string().contains("into /proc"))
+        );
     }
 
     #[test]
@@ -152,9 +155,11 @@ mod tests {
             settle(image.path(), &mut mounts).map(|()| mounts[1].destination.clone())
         };
         for (target, found) in [("/out", "/out"), ("/null", "/null"), ("/v/out", "/dev/stdout")] {
-            assert_eq!(check(target), Ok(found.into()));
+            assert_eq!(check(target).unwrap(), Path::new(found));
         }
-        assert!(["/v/null", "/d/null"].iter().all(|target| check(target).unwrap_err().contains("is reserved")));
+        assert!(
+            ["/v/null", "/d/null"].iter().all(|target| check(target).unwrap_err().to_string().contains("is reserved"))
+        );
         assert_eq!([&image, &volume].map(|dir| fs::read_dir(dir).unwrap().count()), [1, 3]);
     }
 }

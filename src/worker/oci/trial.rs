@@ -12,14 +12,14 @@ use rustix::net::{AddressFamily, SocketType};
 
 use super::bundle::{CONFIG, ROOTFS};
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Root};
-use super::paths::cannot;
 use super::{apparmor, capabilities, runtime};
 use crate::linux::invocation::HELPER_ARGUMENT;
 use crate::linux::{programs, spawn};
 use skep_base::sys::child::find_program;
+use skep_base::sys::error::Context as _;
 
 /// For a helper process in the shim's directory.
-pub fn choose_runtime() -> Result<PathBuf, String> {
+pub fn choose_runtime() -> io::Result<PathBuf> {
     runtime::check_requirements()?;
     let mount_point = Path::new("tasks");
     match (find_program("crun"), find_program("runc")) {
@@ -28,21 +28,21 @@ pub fn choose_runtime() -> Result<PathBuf, String> {
         (Ok(crun), Err(_)) => {
             let args = vec![crun.display().to_string(), "--version".to_owned()];
             run(Process { args, ..Process::default() }, mount_point).map_err(|why| {
-                format!("crun cannot start a container on this node: {why}; install the package runc")
+                io::Error::other(format!("crun cannot start a container on this node: {why}; install the package runc"))
             })?;
             Ok(crun)
         }
-        (Err(_), runc) => runc.map_err(|error| error.to_string()),
+        (Err(_), runc) => runc,
     }
 }
 
 /// Has crun run [`open_socket`] as it runs a hardened task: with the AppArmor profile and `no-new-privileges`.
 /// `mount_point` is any directory that does not hold this program. It is not changed.
-pub fn try_crun(mount_point: &Path) -> Result<(), String> {
-    let own = std::env::current_exe().map_err(cannot("find skep's binary"))?.display().to_string();
+pub fn try_crun(mount_point: &Path) -> io::Result<()> {
+    let own = std::env::current_exe().context("cannot find skep's binary")?.display().to_string();
     // An upgrade may have replaced the file (proc_pid_exe(5)).
     let program = own.trim_end_matches(" (deleted)");
-    let available = rustix::thread::capabilities(None).map_err(cannot("read skep's capabilities"))?.permitted;
+    let available = rustix::thread::capabilities(None).context("cannot read skep's capabilities")?.permitted;
     let granted = capabilities::resolve(&[], &[], available)?;
     let process = Process {
         args: [program, HELPER_ARGUMENT, ROLE].map(str::to_owned).into(),
@@ -57,19 +57,19 @@ pub fn try_crun(mount_point: &Path) -> Result<(), String> {
 /// The program of the trial's container.
 pub fn open_socket() -> io::Result<()> {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None);
-    socket.map(drop).map_err(cannot("open a socket")).map_err(io::Error::other)
+    socket.map(drop).context("cannot open a socket")
 }
 
 /// Runs a container whose root is the host's. A thread does that, so that the caller keeps its mounts and its directory.
-fn run(process: Process, mount_point: &Path) -> Result<(), String> {
-    let work = || -> Result<(), String> {
+fn run(process: Process, mount_point: &Path) -> io::Result<()> {
+    let work = || -> io::Result<()> {
         let name = format!("skep-trial-{}", std::process::id());
-        let state = enter_bundle(&name, process, mount_point).map_err(cannot("prepare a container"))?;
+        let state = enter_bundle(&name, process, mount_point).context("cannot prepare a container")?;
         programs::run("crun", &["--root", &state.to_string_lossy(), "run", &name], "").map(drop)
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("runtime-trial".to_owned()).spawn_scoped(scope, work);
-        thread.map_err(cannot("start a thread"))?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        thread.context("cannot start a thread")?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 

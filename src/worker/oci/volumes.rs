@@ -19,9 +19,9 @@ use rustix::mount::MountFlags;
 use serde::{Deserialize, Serialize};
 
 use super::bundle::VOLUMES_DIR;
-use super::paths::cannot;
 use crate::executor::volumes::{check_device, difference};
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
+use skep_base::sys::error::Context as _;
 use skep_base::sys::lookup;
 use skep_base::sys::time::wall_ms;
 use skep_base::sys::{tree, walk};
@@ -55,9 +55,9 @@ impl Volumes {
     }
 
     /// Takes the names that Docker takes, so no name is a path.
-    pub fn dir(&self, name: &str) -> Result<PathBuf, String> {
+    pub fn dir(&self, name: &str) -> io::Result<PathBuf> {
         let hint = "use letters, digits and `_.-`, or `type=bind` for a path";
-        is_name(name).then(|| self.0.join(name)).ok_or_else(|| format!("{name:.80?} is no name for a volume: {hint}"))
+        is_name(name).then(|| self.0.join(name)).context(format!("{name:.80?} is no name for a volume: {hint}"))
     }
 
     /// Where the contents of a volume without options are.
@@ -66,44 +66,44 @@ impl Volumes {
     }
 
     /// `None` if there is no such volume. A directory that an operator has put there is a volume without options.
-    pub fn find(&self, name: &str) -> Result<Option<Volume>, String> {
+    pub fn find(&self, name: &str) -> io::Result<Option<Volume>> {
         let dir = self.dir(name)?;
         match fs::read(dir.join(FILE)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(dir.join(DATA).exists().then(Volume::default)),
-            read => read.map_err(cannot(&format!("read {}", dir.join(FILE).display()))),
+            read => read.context(format!("cannot read {}", dir.join(FILE).display())),
         }
     }
 
     /// Whether the volume is there, with its contents.
-    pub fn is_whole(&self, name: &str) -> Result<bool, String> {
+    pub fn is_whole(&self, name: &str) -> io::Result<bool> {
         let has_contents = self.dir(name)?.join(DATA).exists();
         Ok(self.find(name)?.is_some_and(|volume| has_contents || !volume.options.is_empty()))
     }
 
     /// Finds or creates a volume. Other launchers wait for it until the returned file is dropped.
-    pub fn open(&self, name: &str, wanted: &VolumeOptions) -> Result<(Volume, File), String> {
+    pub fn open(&self, name: &str, wanted: &VolumeOptions) -> io::Result<(Volume, File)> {
         let dir = self.dir(name)?;
-        let attempt = format!("create volume {name}");
+        let failed = format!("cannot create volume {name}");
         let lock = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
             let lock = File::open(&dir)?;
             rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive)?;
             io::Result::Ok(lock)
         };
-        let lock = lock().map_err(cannot(&attempt))?;
+        let lock = lock().context(&failed)?;
         let options = options_of(wanted)?;
         let volume = match self.find(name)? {
             Some(found) if options.is_empty() || options == found.options => found,
             Some(found) => {
                 let (has, wants) = difference(&found.options, &options);
-                return Err(format!(
+                bail!(
                     "volume {name} exists on the node with {has}, and the service asks for {wants}; give the volume a \
                      new name, or delete the directory {VOLUMES_DIR}/{name} in the node's data directory, with any data in it"
-                ));
+                );
             }
             None => {
                 let volume = Volume { created_ms: wall_ms(), labels: wanted.labels.clone(), options };
-                self.create(&dir, &volume).map_err(cannot(&attempt))?;
+                self.create(&dir, &volume).context(&failed)?;
                 volume
             }
         };
@@ -111,17 +111,15 @@ impl Volumes {
     }
 
     /// Takes a volume's name away, which needs no capabilities. [`Self::delete_discarded`] then deletes it.
-    pub fn discard(&self, name: &str) -> Result<(), String> {
+    pub fn discard(&self, name: &str) -> io::Result<()> {
         let discarded = self.0.join(format!("{DISCARDED}{:016x}", OsEntropy.next_u64()));
-        fs::rename(self.dir(name)?, discarded).map_err(cannot(&format!("remove volume {name}")))
+        fs::rename(self.dir(name)?, discarded).context(format!("cannot remove volume {name}"))
     }
 
-    pub fn delete_discarded(&self) -> Result<(), String> {
+    pub fn delete_discarded(&self) -> io::Result<()> {
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
         let mut discarded = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DISCARDED));
-        discarded
-            .try_for_each(|entry| tree::remove(&entry.path()).map(drop))
-            .map_err(cannot("delete the volume's data"))
+        discarded.try_for_each(|entry| tree::remove(&entry.path()).map(drop)).context("cannot delete the volume's data")
     }
 
     /// Durable, because a database that syncs its files does not sync the directories above them.
@@ -165,16 +163,16 @@ pub fn usage(dir: &Path, crosses_devices: bool) -> io::Result<u64> {
 }
 
 /// The options of the `local` driver, which is the only one.
-pub fn options_of(volume: &VolumeOptions) -> Result<BTreeMap<String, String>, String> {
+pub fn options_of(volume: &VolumeOptions) -> io::Result<BTreeMap<String, String>> {
     let driver = volume.driver.clone().unwrap_or_default();
     if !["", "local"].contains(&driver.name.as_str()) {
-        return Err(format!("the volume driver {:.80} is a plugin, which needs a node with Docker", driver.name));
+        bail!("the volume driver {:.80} is a plugin, which needs a node with Docker", driver.name);
     }
     if let Some(key) = driver.options.keys().find(|key| !["type", "device", "o"].contains(&key.as_str())) {
-        return Err(format!("the local volume driver has no option {key:.40?}; it takes type, device and o"));
+        bail!("the local volume driver has no option {key:.40?}; it takes type, device and o");
     }
     match ["type", "device"].into_iter().find(|key| !driver.options.is_empty() && !driver.options.contains_key(*key)) {
-        Some(key) => Err(format!("the options of a volume need `{key}` too")),
+        Some(key) => bail!("the options of a volume need `{key}` too"),
         None => check_device(&driver.options).map(|()| driver.options),
     }
 }
@@ -182,12 +180,12 @@ pub fn options_of(volume: &VolumeOptions) -> Result<BTreeMap<String, String>, St
 /// Mounts the file system that a volume's options name. An error leaves out `o`, which may hold a password.
 ///
 /// `target` is absolute, and this process has only one thread.
-pub fn mount(options: &BTreeMap<String, String>, target: &Path) -> Result<(), String> {
+pub fn mount(options: &BTreeMap<String, String>, target: &Path) -> io::Result<()> {
     check_device(options)?;
     let [kind, device, words] = ["type", "device", "o"].map(|key| options.get(key).map_or("", String::as_str));
     let (flags, data) = mount_arguments(kind, device, words, |host| {
-        let addresses = lookup::host(host.trim_matches(['[', ']'])).map_err(cannot(&format!("resolve {host:.80}")))?;
-        addresses.first().map(ToString::to_string).ok_or_else(|| format!("{host:.80} has no address"))
+        let addresses = lookup::host(host.trim_matches(['[', ']'])).context(format!("cannot resolve {host:.80}"))?;
+        addresses.first().map(ToString::to_string).context(format!("{host:.80} has no address"))
     })?;
     let mount = || {
         // Any option may be a path, and none may be relative to the bundle. An engine resolves them from `/` too.
@@ -202,7 +200,7 @@ pub fn mount(options: &BTreeMap<String, String>, target: &Path) -> Result<(), St
         }
         io::Result::Ok(())
     };
-    mount().map_err(cannot(&format!("mount {device:.200} as {kind:.40}")))
+    mount().context(format!("cannot mount {device:.200} as {kind:.40}"))
 }
 
 /// Splits `o` into flags and data. The kernel resolves no host names, so `addr` must become an address.
@@ -210,8 +208,8 @@ fn mount_arguments(
     kind: &str,
     device: &str,
     words: &str,
-    resolve: impl Fn(&str) -> Result<String, String>,
-) -> Result<(MountFlags, String), String> {
+    resolve: impl Fn(&str) -> io::Result<String>,
+) -> io::Result<(MountFlags, String)> {
     let mut flags = MountFlags::empty();
     let mut data = Vec::new();
     let mut server = match kind {
@@ -305,12 +303,13 @@ mod tests {
                 VolumeOptions { driver: Some(Driver { name: String::new(), options }), ..VolumeOptions::default() };
             Volumes::of(dir.path()).open(name, &wanted).map(|(volume, _)| volume.options.len())
         };
-        assert_eq!(open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=one")]), Ok(3));
-        assert_eq!(open("db", &[]), Ok(3));
-        let error = open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=two")]).unwrap_err();
+        assert_eq!(open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=one")]).unwrap(), 3);
+        assert_eq!(open("db", &[]).unwrap(), 3);
+        let error =
+            open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=two")]).unwrap_err().to_string();
         assert!(error.contains("o=password=***") && !error.contains("two"), "{error}");
         assert!(open("../db", &[]).is_err());
-        let error = open("db", &[("type", "none"), ("device", "."), ("o", "ro,rbind")]).unwrap_err();
+        let error = open("db", &[("type", "none"), ("device", "."), ("o", "ro,rbind")]).unwrap_err().to_string();
         assert!(error.contains("not an absolute path"), "{error}");
         assert_eq!(Volumes::of(dir.path()).names(), ["db"]);
     }

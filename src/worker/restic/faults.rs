@@ -15,6 +15,41 @@ use skep_base::types::workload::backup::{Cause, Fault};
 #[error("{}", .0.message)]
 pub struct FaultError(pub Fault);
 
+/// Something that restic says only in its error output, whatever its exit code is.
+#[derive(Clone, Copy, Debug)]
+pub enum Remark {
+    /// Version 0.14 exits with 0 even if it cannot list any snapshot (restic's `cmd/restic/find.go`).
+    NoSnapshotListed,
+    /// restic skips a snapshot that it cannot load, and still exits with 0.
+    SnapshotSkipped,
+    AlreadyInitialized,
+    FileNotRestored,
+    /// Some versions only warn about a file that they could not remove, and exit with 0.
+    FileNotRemoved,
+    /// A request to remove a snapshot has failed. A later attempt may have succeeded.
+    SnapshotNotRemoved,
+    NoLock,
+    ReadOnlyFileSystem,
+}
+
+impl Remark {
+    /// Whether restic's standard error has this remark.
+    pub fn is_in(self, errors: &str) -> bool {
+        match self {
+            Self::NoSnapshotListed => errors.contains("could not load snapshots"),
+            Self::SnapshotSkipped => {
+                errors.lines().any(|line| line.starts_with("Ignoring") || line.contains("could not load snapshot"))
+            }
+            Self::AlreadyInitialized => contains_any(errors, &["already initialized", "already exists"]),
+            Self::FileNotRestored => errors.contains("ignoring error"),
+            Self::FileNotRemoved => errors.contains("unable to remove"),
+            Self::SnapshotNotRemoved => errors.contains("Remove(<snapshot/"),
+            Self::NoLock => contains_any(errors, &["create lock", "already locked", "Save(<lock/"]),
+            Self::ReadOnlyFileSystem => errors.contains("read-only file system"),
+        }
+    }
+}
+
 /// Returns why restic has failed, from its exit code and its standard error. The codes are listed in restic's
 /// `doc/075_scripting.rst`.
 pub fn cause(code: Option<i32>, errors: &str) -> Cause {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use super::faults::{self, Remark};
 use super::render::{go_settings, with_proxies};
 use super::scratch::Scratch;
 use crate::executor::spec::DEFAULT_PATH;
@@ -27,6 +28,7 @@ pub struct Restic {
     /// When the job began. The job's time limit is measured from this moment.
     pub(super) began: Instant,
     pub(super) uses_cgroups: bool,
+    is_in_daemon: bool,
     /// In a trial, this function fails once restic must stop filling the disk.
     pub(super) trial_check: Option<Box<RoomCheck>>,
     /// The parts in which skep has stopped a restic that takes a lock. Such a restic may have left its lock behind.
@@ -64,6 +66,7 @@ impl Restic {
             is_cancelled,
             began: monotonic(),
             uses_cgroups: false,
+            is_in_daemon: false,
             trial_check: None,
             interrupted_parts: Mutex::default(),
         })
@@ -93,6 +96,21 @@ impl Restic {
     /// Runs restic in a cgroup, so that the kernel enforces the memory limit. Only a helper of the shim may call this.
     pub fn use_cgroups(&mut self) {
         self.uses_cgroups = true;
+    }
+
+    /// Notes that restic runs in the daemon's sandbox, so that a fault can name the sandbox.
+    pub fn note_daemon(&mut self) {
+        self.is_in_daemon = true;
+    }
+
+    /// Returns the fault of a run on the repository of `part`. `errors` is restic's standard error.
+    pub(super) fn explain(&self, cause: Cause, errors: &str, part: &Part) -> Fault {
+        let fault = faults::explain(cause, errors, &self.access.location, part);
+        // systemd lets the daemon write to only a few directories, which may not include a local repository.
+        if self.is_in_daemon && Remark::ReadOnlyFileSystem.is_in(errors) {
+            return fault.with_hint("on a node without tasks, add the directory to ReadWritePaths= of skep.service");
+        }
+        fault
     }
 
     /// Makes restores verify their files, with the priority and the limits of a backup. They end once `check` fails.
@@ -149,7 +167,8 @@ fn probe() -> Result<(PathBuf, Version), Fault> {
              {RELEASES} into /usr/local/bin"
         ))
     })?;
-    let output = programs::run("restic", &["version"], "").map_err(|why| Fault::new(Cause::NoRestic, why))?;
+    let output =
+        programs::run("restic", &["version"], "").map_err(|error| Fault::new(Cause::NoRestic, error.to_string()))?;
     Ok((program, accept(&output)?))
 }
 

@@ -173,7 +173,7 @@ fn run_in(
     let was_killed_by_other = stop_reason == Stop::Exited && status.signal() == Some(libc::SIGKILL);
     if was_killed_by_other {
         if cgroup.was_out_of_memory() {
-            return Err(faults::explain(Cause::OutOfMemory, "", &restic.access.location, part));
+            return Err(restic.explain(Cause::OutOfMemory, "", part));
         }
         return Err(Fault::new(Cause::Other, "restic was killed, perhaps because the node lacks memory"));
     }
@@ -295,7 +295,7 @@ impl Process {
             } else if now.since(progressed_at) > stall_timeout {
                 let said = String::from_utf8_lossy(&self.errors.text);
                 let why = format!("restic has made no progress for {}\n{said}", in_words(stall_timeout));
-                return Err(faults::explain(Cause::Unreachable, &why, &restic.access.location, part));
+                return Err(restic.explain(Cause::Unreachable, &why, part));
             }
         }
         Ok(Stop::Exited)

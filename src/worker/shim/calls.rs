@@ -3,6 +3,7 @@
 //! A call stays in the link's mailbox until it is answered, and is repeated to the next shim. So every call is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -112,9 +113,9 @@ pub struct Reservation {
 
 impl Reservation {
     /// Fails if a shim that does not know the access has reserved another Docker socket.
-    pub fn check_access(&self, access: Access) -> Result<(), String> {
+    pub fn check_access(&self, access: Access) -> io::Result<()> {
         match &self.api {
-            Some(api) if api.access() != access => Err("the node's shim is too old to restrict docker.sock".to_owned()),
+            Some(api) if api.access() != access => bail!("the node's shim is too old to restrict docker.sock"),
             _ => Ok(()),
         }
     }

@@ -23,7 +23,7 @@ use super::lock::Lock;
 use super::logs;
 use super::protocol::{Connection, Event, Request, ShimSettings, VERSION};
 use super::spec::{ContainerSpec, ProcessSpec};
-use crate::executor::access::Helpers;
+use crate::executor::access::{Helpers, Reply};
 use crate::executor::status::Status;
 use crate::executor::stores::StoreSlot;
 use crate::executor::{Detach, Launch, NodeInfo, Reporter, RoutePorts};
@@ -32,7 +32,7 @@ use crate::linux::user;
 use crate::network::state::Peers;
 use crate::oci::job::{self, Job};
 use skep_base::sys::backoff::Backoff;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::metrics::Gauge;
 use skep_base::sys::queue::{Received, bounded};
 use skep_base::sys::thread::{self, Thread};
@@ -221,29 +221,29 @@ impl ShimHandle {
     }
 
     /// Makes a call and waits for its answer. Starts a shim if none runs.
-    pub fn call(&self, call: Call, timeout: Duration) -> Result<Answer, String> {
+    pub fn call(&self, call: Call, timeout: Duration) -> io::Result<Answer> {
         let (caller, answer) = bounded(1, Gauge::default());
-        let number = self.post(|pending| pending.calls.push(call, Some(caller))).ok_or("the node has no shim")?;
+        let number = self.post(|pending| pending.calls.push(call, Some(caller))).context("the node has no shim")?;
         match answer.recv_until(monotonic() + timeout) {
-            Received::Item(answer) => answer,
+            Received::Item(answer) => answer.map_err(io::Error::other),
             Received::TimedOut | Received::Closed => {
                 self.post(|pending| pending.calls.cancel(number));
-                Err(self.unavailable_reason().unwrap_or_else(|| "the shim does not answer".to_owned()))
+                bail!("{}", self.unavailable_reason().as_deref().unwrap_or("the shim does not answer"))
             }
         }
     }
 
     /// Makes a request on another socket of the shim. If it fails, starts a shim and repeats it once.
-    pub fn with_shim<T>(&self, request: impl Fn() -> io::Result<T>) -> Result<T, String> {
+    pub fn with_shim<T>(&self, request: impl Fn() -> io::Result<T>) -> io::Result<T> {
         request().or_else(|_| {
             self.call(Call::Ping, START_TIMEOUT)?;
-            request().map_err(|error| format!("the shim does not answer: {}", describe(&error)))
+            request().context("the shim does not answer")
         })
     }
 
     /// Has a helper of the shim do a job that may be repeated, and waits for its answer.
-    pub fn run_job<T: DeserializeOwned>(&self, job: &Job) -> Result<T, String> {
-        self.with_shim(|| job::receive(&mut self.open_job(job)?))?
+    pub fn run_job<T: DeserializeOwned>(&self, job: &Job) -> io::Result<T> {
+        self.with_shim(|| job::receive::<Reply<T>>(&mut self.open_job(job)?))?.into_result()
     }
 
     /// Sends a job, and returns the connection to its helper.
@@ -377,7 +377,7 @@ impl Link {
             };
             failures = if monotonic().since(started) > LONGEST_PAUSE { 1 } else { failures.saturating_add(1) };
             if failures > QUIET_FAILURES {
-                self.set_unavailable(reason);
+                self.set_unavailable(reason.to_string());
                 if detach.is_some() {
                     return;
                 }
@@ -399,7 +399,7 @@ impl Link {
     }
 
     /// Connects to the shim, or starts one. `None` if no shim runs and none is needed.
-    fn connect(&mut self) -> Result<Option<Connection>, String> {
+    fn connect(&mut self) -> io::Result<Option<Connection>> {
         let connected = connect_unix(&self.layout.socket(), CONNECT_TIMEOUT);
         self.is_shim_absent = connected
             .as_ref()
@@ -407,18 +407,19 @@ impl Link {
         let stream = match (connected, self.program.clone()) {
             (Ok(stream), _) => stream,
             (Err(error), None) => {
-                return Err(format!("no shim answers at {}: {}", self.layout.socket().display(), describe(&error)));
+                return Err(error).context(format!("no shim answers at {}", self.layout.socket().display()));
             }
             (Err(_), Some(program)) => {
                 user::check_privileges()?;
                 if !self.mailbox.lock().needs_shim() && !self.layout.has_state() {
                     return Ok(None);
                 }
-                self.start_shim(&program)
-                    .map_err(|error| format!("cannot start `{} shim`: {}", program.display(), describe(&error)))?
+                self.start_shim(&program).context(format!("cannot start `{} shim`", program.display()))?
             }
         };
-        Connection::new(stream).map(Some).map_err(|error| format!("cannot use the shim's socket: {error}"))
+        Connection::new(stream)
+            .map(Some)
+            .map_err(|error| io::Error::other(format!("cannot use the shim's socket: {error}")))
     }
 
     /// The shim gets its first connection as standard input, so it never waits for a daemon that has died meanwhile.
@@ -438,9 +439,10 @@ impl Link {
     }
 
     /// Serves one connection until the node detaches. The error says why the connection ended before.
-    fn converse(&mut self, mut connection: Connection) -> Result<(), String> {
+    fn converse(&mut self, mut connection: Connection) -> io::Result<()> {
         let log = self.layout.log();
-        let lost = |error: io::Error| format!("lost the shim: {}; see {}", describe(&error), log.display());
+        let lost =
+            |error: io::Error| io::Error::other(format!("lost the shim: {}; see {}", describe(&error), log.display()));
         let mut liveness = Liveness::new(monotonic());
         self.prepared.clear();
         self.sent_memo = None;
@@ -454,7 +456,7 @@ impl Link {
                 if liveness.on_message(monotonic()) && is_ready && !is_stopping {
                     // A new connection begins with the shim's tasks, and voids the requests that it has not read.
                     info!("the shim answers again");
-                    return Err("the shim has hung".to_owned());
+                    bail!("the shim has hung");
                 }
                 is_stopping |= matches!(event, Event::Stopping);
                 if matches!(event, Event::Tasks(_)) {
@@ -491,7 +493,7 @@ impl Link {
         }
     }
 
-    fn on_event(&mut self, event: Event) -> Result<(), String> {
+    fn on_event(&mut self, event: Event) -> io::Result<()> {
         match event {
             Event::Hello { version: VERSION, unavailable, memo, takes_differences, follows_managers } => {
                 self.follows_managers = follows_managers;
@@ -499,10 +501,10 @@ impl Link {
                 if let Some(memo) = memo {
                     self.reporter.recalled(memo);
                 }
-                return unavailable.map_or(Ok(()), Err);
+                return unavailable.map_or(Ok(()), |why| Err(io::Error::other(why)));
             }
             Event::Hello { version, .. } => {
-                return Err(format!("the shim speaks protocol version {version}, and this daemon version {VERSION}"));
+                bail!("the shim speaks protocol version {version}, and this daemon version {VERSION}");
             }
             Event::Tasks(tasks) if tasks.is_empty() && self.readiness == Readiness::Dormant => {
                 self.readiness = Readiness::Connected;
@@ -570,7 +572,7 @@ impl Link {
             match order {
                 Order::Start(launch) => match ProcessSpec::new(&launch, &self.node) {
                     Ok(spec) => return Some(Request::Start(Box::new(spec))),
-                    Err(error) => self.reporter.status_with_details(id, Status::rejected(error).into()),
+                    Err(error) => self.reporter.status_with_details(id, Status::rejected(error.to_string()).into()),
                 },
                 Order::StartContainer(spec) => return Some(Request::StartContainer(spec)),
                 Order::Stop => return Some(Request::Stop(id)),

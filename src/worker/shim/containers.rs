@@ -23,7 +23,7 @@ use crate::linux::budget::{Budget, Shares};
 use crate::linux::{directories, spawn};
 use crate::network::connections::ConnectionScanner;
 use crate::network::ports::TaskPorts;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
 use skep_base::types::object::PortConfig;
@@ -84,7 +84,7 @@ impl Containers {
         }
     }
 
-    pub fn answer(&mut self, call: Call, settings: &ShimSettings, ports: &mut TaskPorts) -> Result<Answer, String> {
+    pub fn answer(&mut self, call: Call, settings: &ShimSettings, ports: &mut TaskPorts) -> io::Result<Answer> {
         match call {
             Call::Reserve(id, needs) => {
                 // A repeated call may follow one that was cut short.
@@ -140,7 +140,7 @@ impl Containers {
         needs: &Needs,
         settings: &ShimSettings,
         ports: &mut TaskPorts,
-    ) -> Result<Reservation, String> {
+    ) -> io::Result<Reservation> {
         let files = (!needs.files.is_empty()).then(directories::choose_on_tmpfs).transpose()?;
         let ports = ports.assign(&needs.ports, &needs.former_ports, &settings.task_ports, monotonic())?;
         let reservation = Reservation { ports, files, api: needs.api.clone(), firewalled: needs.firewalled.clone() };
@@ -149,7 +149,7 @@ impl Containers {
         let saved = Saved { version: VERSION, origin: self.origin.clone(), reservation: reservation.clone() };
         fs::create_dir_all(self.layout.containers())
             .and_then(|()| fs::write(self.layout.container(id), serde_json::to_vec(&saved)?))
-            .map_err(|error| format!("cannot write the task's record: {}", describe(&error)))?;
+            .context("cannot write the task's record")?;
         if let Some(dir) = &reservation.files {
             write_files(dir, &needs.files)?;
         }
@@ -159,10 +159,10 @@ impl Containers {
         Ok(reservation)
     }
 
-    fn serve_api(&mut self, target: &ApiTarget, inherited: &mut Vec<OwnedFd>) -> Result<(), String> {
+    fn serve_api(&mut self, target: &ApiTarget, inherited: &mut Vec<OwnedFd>) -> io::Result<()> {
         if let btree_map::Entry::Vacant(entry) = self.api.entry(target.access()) {
             let opened = ApiSocket::open(&self.layout, target, self.api_shares.clone(), inherited);
-            entry.insert(opened.map_err(|error| format!("cannot serve docker.sock: {}", describe(&error)))?);
+            entry.insert(opened.context("cannot serve docker.sock")?);
         }
         Ok(())
     }
@@ -186,13 +186,13 @@ impl Containers {
         }
     }
 
-    fn poll_drained(&mut self, id: ObjectId, process: &ContainerProcess) -> Result<bool, String> {
+    fn poll_drained(&mut self, id: ObjectId, process: &ContainerProcess) -> io::Result<bool> {
         let now = monotonic();
         if let btree_map::Entry::Vacant(entry) = self.drains.entry(id) {
             let namespace = File::open(format!("/proc/{}/ns/net", process.pid)).ok();
             let namespace = match namespace {
                 Some(namespace) if is_in_container(process) => namespace,
-                _ => return Err("its process is out of reach".into()),
+                _ => bail!("its process is out of reach"),
             };
             entry.insert((now, ConnectionScanner::of_namespace(namespace)));
         }
@@ -223,16 +223,15 @@ fn is_in_container(process: &ContainerProcess) -> bool {
     !process.container_id.is_empty() && cgroups.contains(&process.container_id)
 }
 
-fn write_files(dir: &Path, files: &[FileSpec]) -> Result<(), String> {
+fn write_files(dir: &Path, files: &[FileSpec]) -> io::Result<()> {
     let created = DirBuilder::new().mode(0o700).create(dir);
-    created.map_err(|error| format!("cannot create {}: {}", dir.display(), describe(&error)))?;
+    created.context(format!("cannot create {}", dir.display()))?;
     if files.iter().any(|file| file.is_archive || file.target.mode & 0o111 != 0) {
         directories::allow_execution(dir);
     }
     files.iter().enumerate().try_for_each(|(index, file)| {
         let write = if file.is_archive { archive::unpack } else { write_file };
-        write(&dir.join(index.to_string()), file)
-            .map_err(|error| format!("cannot write {:?} with its owner: {}", file.target.name, describe(&error)))
+        write(&dir.join(index.to_string()), file).context(format!("cannot write {:?} with its owner", file.target.name))
     })
 }
 

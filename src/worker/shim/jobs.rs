@@ -19,8 +19,8 @@ use crate::linux::cgroup::Cgroup;
 use crate::linux::spawn::{self, Environment};
 use crate::oci::bundle::helper_command;
 use crate::oci::job::{self, Job};
-use crate::oci::paths::cannot;
 use crate::restic::lock_within;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::{credentials, thread};
 use skep_base::types::ObjectId;
 use skep_base::types::workload::stream::Usage;
@@ -61,7 +61,7 @@ impl Jobs {
         let read_usage = self.read_usage;
         let run = move || {
             let result = if asks_for_usage(&connection) {
-                answer_usage(&connection, read_usage).map_err(cannot("tell the usage of tasks"))
+                answer_usage(&connection, read_usage).context("cannot tell the usage of tasks")
             } else {
                 run_helper("job", connection.into())
             };
@@ -89,9 +89,9 @@ fn asks_for_usage(connection: &UnixStream) -> bool {
 
 fn answer_usage(connection: &UnixStream, read_usage: ReadUsage) -> io::Result<()> {
     let Job::Usage(tasks) = job::receive(&mut BufReader::new(connection))? else {
-        return Err(io::Error::other("it is another job"));
+        bail!("it is another job");
     };
-    job::send(connection, &Ok::<_, String>(read_usage(tasks)))
+    job::reply(connection, Ok(read_usage(tasks)))
 }
 
 /// Whether a trial of a backup has left its directory. A trial that runs holds the lock.
@@ -101,19 +101,20 @@ fn has_abandoned_trial() -> bool {
 }
 
 fn sweep_trials() {
-    let input = File::open("/dev/null").map_err(cannot("start a helper"));
+    let input = File::open("/dev/null").context("cannot start a helper");
     if let Err(error) = input.and_then(|input| run_helper("sweep-trials", input.into())) {
         warn!("the files of a trial stay: {error}");
     }
 }
 
-fn run_helper(role: &str, input: OwnedFd) -> Result<(), String> {
-    let open = || Ok([input, File::create("/dev/null")?.into(), io::stderr().as_fd().try_clone_to_owned()?]);
-    let stdio: [OwnedFd; 3] = open().map_err(cannot::<io::Error>("start a helper"))?;
+fn run_helper(role: &str, input: OwnedFd) -> io::Result<()> {
+    let open =
+        || io::Result::Ok([input, File::create("/dev/null")?.into(), io::stderr().as_fd().try_clone_to_owned()?]);
+    let stdio: [OwnedFd; 3] = open().context("cannot start a helper")?;
     let environment = Environment { dir: ".".into(), ..Environment::default() };
     let pid = spawn::spawn_attached(&helper_command(&[role]), &environment, &Cgroup::default(), stdio)?;
     let wait = || rustix::process::waitpid(Pid::from_raw(pid), WaitOptions::empty());
-    rustix::io::retry_on_intr(wait).map(drop).map_err(cannot("wait for a helper"))
+    rustix::io::retry_on_intr(wait).map(drop).context("cannot wait for a helper")
 }
 
 const MAX_JOBS: usize = 256;

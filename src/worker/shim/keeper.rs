@@ -29,7 +29,7 @@ use crate::linux::procfs::{self, ProcessId};
 use crate::linux::{cgroup, spawn};
 use crate::oci::bundle::{Bundle, ERROR, OWN_BINARY, PID, helper_command};
 use crate::oci::job::DISK_FULL;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 
 /// Writes the keeper's files to the task's directory, and returns the command of the launcher. `argv` is the program of a process
 /// task, or the launcher of a container.
@@ -67,40 +67,51 @@ pub fn launch() -> io::Result<u8> {
 /// The keeper, in the task's directory. Its standard input leads to the launcher.
 pub fn keep() -> io::Result<()> {
     let mut launcher = UnixStream::from(spawn::take_stdin()?);
-    let started = start().unwrap_or_else(|why| {
+    let started = start().unwrap_or_else(|error| {
         // On a full disk only the exit code is left to tell.
-        let code = if fs::write(ERROR, why).is_ok() { 1 } else { DISK_FULL };
-        Err(ExitStatus::from_raw(i32::from(code) << 8))
+        let code = if fs::write(ERROR, error.to_string()).is_ok() { 1 } else { DISK_FULL };
+        Start::Failed(ExitStatus::from_raw(i32::from(code) << 8))
     });
+    let status = match started {
+        Start::Running(_) => ExitStatus::default(),
+        Start::Failed(status) => status,
+    };
     // A launcher that has ended with the shim needs no report.
-    let _ = launcher.write_all(&started.err().unwrap_or_default().into_raw().to_ne_bytes());
+    let _ = launcher.write_all(&status.into_raw().to_ne_bytes());
     drop(launcher);
-    let Ok(main) = started else { return Ok(()) };
+    let Start::Running(main) = started else { return Ok(()) };
     let exit = serde_json::to_vec(&wait_without_reaping(main)?)?;
     File::options().write(true).open(EXIT_FILE)?.write_all(&exit)
 }
 
-/// Returns the main process, or else how the launcher of a container has ended. The error is for people.
-fn start() -> Result<Result<Pid, ExitStatus>, String> {
+/// How the start of a job has ended.
+enum Start {
+    /// The job has this main process.
+    Running(Pid),
+    /// The launcher of its container has ended with this status, and has left the reason in [`ERROR`].
+    Failed(ExitStatus),
+}
+
+fn start() -> io::Result<Start> {
     let dir = Path::new(".");
-    let failed = |error: io::Error| format!("cannot start the job's keeper: {}", describe(&error));
-    let argv = become_keeper(dir).map_err(failed)?;
+    let failed = "cannot start the job's keeper";
+    let argv = become_keeper(dir).context(failed)?;
     let pid = if Bundle(dir).exists() {
-        let (program, arguments) = argv.split_first().ok_or("the command is empty")?;
-        let status = Command::new(program).args(arguments).status().map_err(failed)?;
+        let (program, arguments) = argv.split_first().context("the command is empty")?;
+        let status = Command::new(program).args(arguments).status().context(failed)?;
         if !status.success() {
-            return Ok(Err(status));
+            return Ok(Start::Failed(status));
         }
         Bundle(dir).pid(PID)
     } else {
-        let record = Record::load(dir).ok_or("the task has no record")?;
-        let environment = record.environment(dir).ok_or("the task has no environment")?;
-        let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(failed)?;
-        let stderr = io::stderr().as_fd().try_clone_to_owned().map_err(failed)?;
-        let slot = Slot::open(dir, Role::Kept).map_err(failed)?;
+        let record = Record::load(dir).context("the task has no record")?;
+        let environment = record.environment(dir).context("the task has no environment")?;
+        let stdout = io::stdout().as_fd().try_clone_to_owned().context(failed)?;
+        let stderr = io::stderr().as_fd().try_clone_to_owned().context(failed)?;
+        let slot = Slot::open(dir, Role::Kept).context(failed)?;
         Some(spawn::spawn(&argv, &environment, &record.cgroup, [stdout, stderr], Some(slot))?)
     };
-    Ok(Ok(pid.and_then(Pid::from_raw).ok_or("the runtime has named no process")?))
+    Ok(Start::Running(pid.and_then(Pid::from_raw).context("the runtime has named no process")?))
 }
 
 /// Makes this process outlive the shim and its unit. Returns the command to start.

@@ -210,10 +210,10 @@ pub fn forget_unavailable_reason(data_dir: &Path) {
 }
 
 /// Why a task is rejected whose file in the data directory cannot be written. `attempt` follows "cannot".
-pub fn cannot_write(attempt: &str, error: &io::Error) -> String {
+pub fn cannot_write(attempt: &str, error: &io::Error) -> io::Error {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let hint = if is_full { "; free space on the disk of the node's data directory" } else { "" };
-    format!("cannot {attempt}: {}{hint}", describe(error))
+    io::Error::new(error.kind(), format!("cannot {attempt}: {}{hint}", describe(error)))
 }
 
 /// The socket that a container mounts as the Docker socket.

@@ -2,6 +2,7 @@
 //!
 //! A helper of the shim looks at them, because the daemon's unit hides some directories.
 
+use std::io;
 use std::path::Path;
 
 use super::client::ShimHandle;
@@ -20,7 +21,7 @@ impl ShimHandle {
     }
 
     /// Refuses a claimed directory that has vanished or was emptied, and a managed path with a link.
-    pub(crate) fn check_paths(&self, task: &Task, hostname: &str) -> Result<(), String> {
+    pub(crate) fn check_paths(&self, task: &Task, hostname: &str) -> io::Result<()> {
         let label = task.annotations.labels.get(paths::EXPECTED_LABEL);
         let expected: ExpectedPaths =
             label.and_then(|json| serde_json::from_slice(json.as_bytes()).ok()).unwrap_or_default();
@@ -34,14 +35,14 @@ impl ShimHandle {
         }
         let survey: Survey = self.run_job(&Job::Survey(self.stores().get(), query))?;
         if let Some((source, _)) = survey.found.iter().find(|(_, found)| found.has_forbidden_link) {
-            return Err(paths::link_refusal(source));
+            return Err(io::Error::other(paths::link_refusal(source)));
         }
         for (key, mount_point) in &expected {
             let path = path_of(key).unwrap_or(key);
             if let Some(absence) = Absence::for_task(task, path, survey.found.get(key), mount_point.as_deref()) {
                 // The claim of a volume that binds a directory has the volume's name.
                 let volume = mounts.iter().find(|mount| device_of(mount) == Some(key));
-                return Err(absence.explain(volume.map_or(key, |mount| &mount.source), hostname));
+                bail!("{}", absence.explain(volume.map_or(key, |mount| &mount.source), hostname));
             }
         }
         Ok(())

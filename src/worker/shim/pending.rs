@@ -25,7 +25,7 @@ use crate::executor::permits::uptime;
 use crate::executor::status::Status;
 use crate::linux::budget::{self, Claim};
 use crate::linux::user::{Accounts, Credentials};
-use crate::oci::paths::cannot;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
@@ -57,7 +57,7 @@ pub enum Clearance {
 }
 
 /// The error says why the task is rejected.
-pub type Outcome = Result<(Ready, Claim), String>;
+pub type Outcome = io::Result<(Ready, Claim)>;
 
 #[derive(Debug)]
 pub struct Pending {
@@ -93,7 +93,7 @@ impl Progress {
 
     fn take_outcome(&mut self) -> Option<Outcome> {
         let outcome = self.outcome.take()?;
-        Some(if let Clearance::Refused(why) = &self.clearance { Err(why.clone()) } else { outcome })
+        Some(if let Clearance::Refused(why) = &self.clearance { Err(io::Error::other(why.clone())) } else { outcome })
     }
 }
 
@@ -114,7 +114,7 @@ impl Pending {
         let wake = self.wake.clone();
         let run = move |claim: Claim| {
             let announce = |what: String| {
-                let progress = shared.upgrade().ok_or("the task is no longer wanted")?;
+                let progress = shared.upgrade().context("the task is no longer wanted")?;
                 lock(&progress).wait = Some((what, monotonic()));
                 Ok(())
             };
@@ -130,7 +130,7 @@ impl Pending {
         let begun = match claim {
             Some(claim) => {
                 let work: Work = Box::new(move || run(claim));
-                hand_over(&mut self.latest, work).map_err(cannot("start a thread"))
+                hand_over(&mut self.latest, work).context("cannot start a thread")
             }
             None => Err(budget::exhausted()),
         };
@@ -233,7 +233,7 @@ fn hand_over(latest: &mut Option<Sender<Work>>, mut work: Work) -> io::Result<()
 }
 
 /// `announce` names each wait before it begins, and fails if the task is forgotten.
-fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String>) -> Result<Ready, String> {
+fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> io::Result<()>) -> io::Result<Ready> {
     announce("the node's name service".to_owned())?;
     let accounts = Accounts::load().with_user(&spec.user);
     for name in &spec.existing_volumes {
@@ -251,9 +251,9 @@ fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String
         // Clients send 0 when the user gave no owner.
         let uid = if matches!(target.uid.as_str(), "" | "0") { Ok(credentials.uid) } else { accounts.uid(&target.uid) };
         let gid = if matches!(target.gid.as_str(), "" | "0") { Ok(credentials.gid) } else { accounts.gid(&target.gid) };
-        let cannot_write = |why| format!("cannot write {:?}: {why}", target.name);
-        let uid = uid.map_err(cannot_write)?;
-        let gid = gid.map_err(cannot_write)?;
+        let failed = format!("cannot write {:?}", target.name);
+        let uid = uid.context(&failed)?;
+        let gid = gid.context(&failed)?;
         target.uid = uid.to_string();
         target.gid = gid.to_string();
     }
@@ -266,8 +266,8 @@ fn resolve(mut spec: ProcessSpec, announce: impl Fn(String) -> Result<(), String
 fn as_default_user(
     spec: &mut ProcessSpec,
     accounts: &Accounts,
-    announce: &impl Fn(String) -> Result<(), String>,
-) -> Result<(Credentials, Vec<Source>), String> {
+    announce: &impl Fn(String) -> io::Result<()>,
+) -> io::Result<(Credentials, Vec<Source>)> {
     let users = DefaultUsers::new(accounts, spec.given_uid);
     let mut volume = users.find_volume(&spec.volumes);
     loop {
@@ -290,13 +290,13 @@ fn prepare_volumes(
     spec: &ProcessSpec,
     owner: &Credentials,
     default_users: Option<DefaultUsers>,
-    announce: &impl Fn(String) -> Result<(), String>,
-) -> Result<Vec<Source>, String> {
+    announce: &impl Fn(String) -> io::Result<()>,
+) -> io::Result<Vec<Source>> {
     let mut sources = Vec::new();
     for mount in &spec.volumes {
         let go_on = || announce(format!("volume {}, which another task may be preparing", mount.source));
         let source = go_on().and_then(|()| volumes::prepare(mount, owner, default_users, go_on));
-        sources.push(source.map_err(|why| format!("mount {}: {why}", mount.target))?);
+        sources.push(source.context(format!("mount {}", mount.target))?);
     }
     Ok(sources)
 }

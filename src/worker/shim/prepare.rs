@@ -43,7 +43,7 @@ pub fn start(
     settings: &ShimSettings,
     ports: &mut TaskPorts,
     loan: &mut Option<Loan>,
-) -> Result<(Child, Option<Output>), String> {
+) -> io::Result<(Child, Option<Output>)> {
     let spec = &ready.spec;
     // The child before could copy the socket that tests a port, or the descriptor that writes a file, and hold it for a
     // moment. This task would then find its port taken, or could not execute that file.
@@ -109,7 +109,7 @@ pub fn start_launcher(
     environment: &Environment,
     streams: [OwnedFd; 2],
     slot: Slot,
-) -> Result<ProcessId, String> {
+) -> io::Result<ProcessId> {
     let pid = spawn::spawn(argv, environment, &Cgroup::default(), streams, Some(slot))?;
     Ok(procfs::stat(pid).map_or(ProcessId { pid, start_ticks: 0 }, |stat| stat.id))
 }

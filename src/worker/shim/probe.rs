@@ -10,7 +10,7 @@ use crate::linux::mark::{self, Mark};
 use crate::linux::pid_file::{self, Role};
 use crate::linux::procfs::{self, ProcessId};
 use crate::linux::spawn::{self, Environment, Spawning, Trace};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::time::Instant;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Probe {
         dir: &Path,
         now: Instant,
         register: impl FnOnce(BorrowedFd<'_>) -> io::Result<()>,
-    ) -> Result<Self, String> {
+    ) -> io::Result<Self> {
         let open = || -> io::Result<(PipeReader, [OwnedFd; 2])> {
             let (reader, writer) = io::pipe()?;
             rustix::io::ioctl_fionbio(&reader, true)?;
@@ -41,7 +41,7 @@ impl Probe {
             register(reader.as_fd())?;
             Ok((reader, [writer.try_clone()?.into(), writer.into()]))
         };
-        let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
+        let (pipe, output) = open().context("cannot start the health check")?;
         let trace = Mark::of_probes(dir).map(Trace::Mark);
         let (child, loan) = Spawning::begin(&check.argv, environment, cgroup, output, trace)?;
         drop(loan);
@@ -57,7 +57,7 @@ impl Probe {
     /// Why it could not start, or the end of its output on one line, or `otherwise` if there is none.
     pub fn failure(&mut self, otherwise: &str) -> CheckFailure {
         if let Some(Err(error)) = self.child.outcome() {
-            return CheckFailure::Explained(error);
+            return CheckFailure::Explained(error.to_string());
         }
         self.read();
         let line = one_line(&String::from_utf8_lossy(&self.output));

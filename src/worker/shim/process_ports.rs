@@ -39,7 +39,7 @@ impl ProcessPorts {
                 self.is_reported = false;
                 Clearance::Awaited(monotonic())
             }
-            Err(error) => Clearance::Refused(error),
+            Err(error) => Clearance::Refused(error.to_string()),
         }
     }
 

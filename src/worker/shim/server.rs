@@ -536,7 +536,7 @@ impl Server {
             Ok(connection) => connection,
             Err(error) => return warn!("cannot take the daemon's connection: {error}"),
         };
-        let unavailable = user::check_privileges().err();
+        let unavailable = user::check_privileges().err().map(|error| error.to_string());
         let memo = self.memo.clone();
         connection.queue(&Event::Hello {
             version: VERSION,
@@ -683,7 +683,9 @@ impl Server {
                         self.firewall.add(task, &reservation.ports, &reservation.firewalled);
                         daemon.held_answers.push(HeldAnswer { since: monotonic(), number, reservation, is_protected });
                     }
-                    (_, answer) => daemon.connection.queue(&Event::Answer(number, answer)),
+                    (_, answer) => {
+                        daemon.connection.queue(&Event::Answer(number, answer.map_err(|error| error.to_string())))
+                    }
                 }
                 if reserving.is_some() {
                     self.guard_containers();

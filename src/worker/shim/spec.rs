@@ -1,6 +1,7 @@
 //! A task as the shim sees it. The daemon makes it from a [`Launch`], with the defaults filled in.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,7 @@ use crate::executor::{Launch, NodeInfo, Restart, TaskFile};
 use crate::linux::procfs::TASK_ID_VARIABLE;
 use crate::oci::bundle::{Plan, helper_command};
 use crate::oci::volumes::Volumes;
+use skep_base::sys::error::Context as _;
 use skep_base::types::ObjectId;
 use skep_base::types::labels::{DRAIN, FILTERS_TASK_PORTS, KEEPS_UNHEALTHY, PROCESS_USER};
 use skep_base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
@@ -118,15 +120,15 @@ pub struct ContainerSpec {
 
 impl ProcessSpec {
     /// The error says why the task is rejected.
-    pub fn new(launch: &Launch, node: &NodeInfo) -> Result<Self, String> {
+    pub fn new(launch: &Launch, node: &NodeInfo) -> io::Result<Self> {
         let task = &launch.task;
-        let container = task.spec.container().ok_or("the task is not a process")?;
+        let container = task.spec.container().context("the task is not a process")?;
         let argv: Vec<String> = match task.awaits_client() {
             true => helper_command(&["idle"]),
             false => container.command.iter().chain(&container.args).cloned().collect(),
         };
         if argv.is_empty() {
-            return Err("the task has no command, and the image `host` has no default command".to_owned());
+            bail!("the task has no command, and the image `host` has no default command");
         }
         let own = Volumes::of(&node.data_dir);
         // The caller must not wait for an engine, so only the directories that engines are known to have count.
@@ -136,7 +138,7 @@ impl ProcessSpec {
                 .chain([podman_root()])
                 .any(|root| root.join("volumes").join(name).is_dir())
         };
-        let is_only_there = |name: &str| Ok::<_, String>(!own.is_whole(name)? && on_engine(name));
+        let is_only_there = |name: &str| io::Result::Ok(!own.is_whole(name)? && on_engine(name));
         check_other_store(task, &node.hostname, is_only_there)?;
         let mut ignored = Ignored(Vec::new());
         let journal = JournalFields::of(task, None, &mut ignored);
@@ -155,10 +157,15 @@ impl ProcessSpec {
             oom_score_adj: container.oom_score_adj,
             no_new_privileges: container.privileges.as_ref().is_some_and(|privileges| privileges.no_new_privileges),
             limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
-            stop_signal: if task.awaits_client() { libc::SIGKILL } else { signal_number(&container.stop_signal)? },
+            stop_signal: if task.awaits_client() {
+                libc::SIGKILL
+            } else {
+                signal_number(&container.stop_signal).map_err(io::Error::other)?
+            },
             stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
             drain_limit_ms: DRAIN.of(labels),
-            rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
+            rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))
+                .map_err(io::Error::other)?,
             journal,
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
             keeps_unhealthy: KEEPS_UNHEALTHY.of(labels),

@@ -5,6 +5,7 @@
 //! which is deployed again on the volumes of `nobody`, and a service that mounts the volume of another stack.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -47,7 +48,7 @@ impl DefaultUsers {
         accounts: &Accounts,
         volume: Option<&OwnedVolume>,
         groups: &[String],
-    ) -> Result<Credentials, String> {
+    ) -> io::Result<Credentials> {
         match volume.map_or(self.own, |volume| volume.uid) {
             uid if uid == self.nobody => accounts.credentials("", groups),
             uid => accounts.given_credentials(uid, groups),

@@ -4,6 +4,7 @@
 //! its tasks as itself, and makes links instead.
 
 use std::fs::{self, DirBuilder, Permissions};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 
@@ -15,9 +16,9 @@ use super::record::Record;
 use super::volume_owner::DefaultUsers;
 use crate::linux::user::Credentials;
 use crate::oci::bundle::Bundle;
-use crate::oci::paths::cannot;
 use crate::oci::volumes::{DATA, Volumes};
 use crate::oci::{emptied, path_markers};
+use skep_base::sys::error::Context as _;
 use skep_base::types::ObjectId;
 use skep_base::types::object::{Mount, MountKind};
 
@@ -40,19 +41,19 @@ pub fn prepare(
     mount: &Mount,
     owner: &Credentials,
     default_users: Option<DefaultUsers>,
-    go_on: impl Fn() -> Result<(), String>,
-) -> Result<Source, String> {
+    go_on: impl Fn() -> io::Result<()>,
+) -> io::Result<Source> {
     let (MountKind::Volume(wanted), Some(base)) = (&mount.kind, Path::new(&mount.target).file_name()) else {
-        return Err("a process can have only named volumes".to_owned());
+        bail!("a process can have only named volumes");
     };
     if mount.read_only && !rustix::process::geteuid().is_root() {
-        return Err("a read-only volume needs a node that runs as root".to_owned());
+        bail!("a read-only volume needs a node that runs as root");
     }
     let all = Volumes::of(Path::new(".."));
     let (volume, _lock) = all.open(&mount.source, wanted)?;
     go_on()?;
     if !volume.options.is_empty() {
-        return Err(format!("volume {} has driver options, which need a container", mount.source));
+        bail!("volume {} has driver options, which need a container", mount.source);
     }
     let contents = all.dir(&mount.source)?.join(DATA);
     let prepare = || {
@@ -71,21 +72,21 @@ pub fn prepare(
         let is_private = fs::metadata(&contents)?.permissions().mode() & libc::S_IRWXO == 0;
         contents.canonicalize().map(|contents| Source { contents, name: base.into(), flags, is_private })
     };
-    prepare().map_err(cannot("prepare the volume"))
+    prepare().context("cannot prepare the volume")
 }
 
 /// Creates `dir` with the volumes in it. Only `owner` may enter it. Root may change to any user, so its directory is open if
 /// each volume keeps strangers out by itself.
-pub fn attach(sources: &[Source], dir: &Path, owner: &Credentials) -> Result<(), String> {
-    DirBuilder::new().mode(0o700).create(dir).map_err(cannot(&format!("create {}", dir.display())))?;
+pub fn attach(sources: &[Source], dir: &Path, owner: &Credentials) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(dir).context(format!("cannot create {}", dir.display()))?;
     for source in sources {
-        attach_one(source, &dir.join(&source.name)).map_err(cannot(&format!("mount the volume {:?}", source.name)))?;
+        attach_one(source, &dir.join(&source.name)).context(format!("cannot mount the volume {:?}", source.name))?;
     }
     let is_open = owner.uid == 0 && sources.iter().all(|source| source.is_private);
     // Not writable, so that data under a misspelt name does not go to the tmpfs.
     fs::set_permissions(dir, Permissions::from_mode(if is_open { 0o555 } else { 0o500 }))
         .and_then(|()| chown(dir, Some(owner.uid), Some(owner.gid)))
-        .map_err(cannot(&format!("open {}", dir.display())))
+        .context(format!("cannot open {}", dir.display()))
 }
 
 fn attach_one(Source { contents, flags, .. }: &Source, point: &Path) -> std::io::Result<()> {
@@ -117,7 +118,7 @@ pub fn is_volume_in_use(data_dir: &Path, name: &str) -> bool {
 }
 
 /// Fails if a volume has lost its files while no task was using it. The working directory is the shim's.
-pub fn check_not_emptied(name: &str) -> Result<(), String> {
+pub fn check_not_emptied(name: &str) -> io::Result<()> {
     let data_dir = Path::new("..");
     let contents = Volumes::of(data_dir).dir(name)?.join(DATA);
     emptied::check(name, || emptied::look_before_start(&contents), || is_volume_in_use(data_dir, name))

@@ -28,7 +28,7 @@ impl Doctor {
         let of_helper = helpers.and_then(|helpers| reach::doctor(&helpers, &self.data_dir, &self.socket));
         let of_daemon = || Some(commands::doctor(self.program.as_ref()?, &self.data_dir, &self.socket));
         match of_helper.or_else(of_daemon) {
-            Some(result) => result.map_err(|why| Status::new(Code::Internal, why)),
+            Some(result) => result.map_err(|error| Status::new(Code::Internal, error.to_string())),
             None => Err(Status::new(Code::Unimplemented, "it is part of another program, and has no skep binary")),
         }
     }

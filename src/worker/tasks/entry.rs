@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,7 @@ use crate::network::proxy;
 use crate::network::resolver::Resolver;
 use crate::shim::layout::Layout;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::thread;
 use skep_base::sys::wake::Wake;
@@ -245,8 +246,8 @@ impl PlanSender {
                 self.status.report.clone()
             }
             // The last report still holds, because HAProxy outlives its shim and keeps its servers.
-            Err(detail) => {
-                let fault = Some(EntryFault { cause: EntryCause::NoShim, detail });
+            Err(error) => {
+                let fault = Some(EntryFault { cause: EntryCause::NoShim, detail: error.to_string() });
                 EntryReport { fault, ..self.status.report.clone() }
             }
         };
@@ -331,16 +332,16 @@ impl PlanSender {
     }
 
     /// Sends a request to the shim, and returns the shim's status. It starts a shim if none answers.
-    fn call(&self, request: &Request) -> Result<Status, String> {
-        let helpers = self.helpers.as_ref().ok_or("the node has none of skep's own executors, and so no shim")?;
+    fn call(&self, request: &Request) -> io::Result<Status> {
+        let helpers = self.helpers.as_ref().context("the node has none of skep's own executors, and so no shim")?;
         let response = self.client.call(request).or_else(|_| {
             // This job is sent only because any job for a helper starts a shim.
             reach::devices(helpers, Default::default())?;
-            self.client.call(request).map_err(|error| format!("its shim does not answer: {}", describe(&error)))
+            self.client.call(request).context("its shim does not answer")
         });
         match response? {
             Response::Status(status) => Ok(*status),
-            _ => Err("its shim has answered another request".to_owned()),
+            _ => bail!("its shim has answered another request"),
         }
     }
 

@@ -1,9 +1,11 @@
 //! Prepares a task for its executor: expands its templates, and gives it its secrets and configs.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use crate::executor::{Launch, TaskFile};
+use skep_base::sys::error::Context as _;
 use skep_base::template::{Context, NodeFields};
 use skep_base::types::ObjectId;
 use skep_base::types::labels::SECRET_ARCHIVES;
@@ -26,13 +28,13 @@ struct Reference<'a> {
 }
 
 /// The error becomes the task's, and so never contains secret data.
-pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<ObjectId, File>) -> Result<Launch, String> {
+pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<ObjectId, File>) -> io::Result<Launch> {
     docker_socket::remove_guard(&mut task);
     let context = Context::new(&task, node);
     let mut secrets = Vec::new();
     let mut configs = Vec::new();
     if let Runtime::Container(spec) = &mut task.spec.runtime {
-        context.expand_spec(spec)?;
+        context.expand_spec(spec).map_err(io::Error::other)?;
         let references = references(spec, files)?;
         for reference in &references {
             let data = match reference.file.is_template {
@@ -67,13 +69,13 @@ fn join_archives(secrets: Vec<TaskFile>) -> Vec<TaskFile> {
     files
 }
 
-fn references<'a>(spec: &'a ContainerSpec, files: &'a BTreeMap<ObjectId, File>) -> Result<Vec<Reference<'a>>, String> {
+fn references<'a>(spec: &'a ContainerSpec, files: &'a BTreeMap<ObjectId, File>) -> io::Result<Vec<Reference<'a>>> {
     let secrets = spec.secrets.iter().map(|it| (SECRET, it.secret_id, &it.secret_name, &it.target));
     let configs = spec.configs.iter().map(|it| ("config", it.config_id, &it.config_name, &it.target));
     let with_target =
         secrets.chain(configs).filter_map(|(kind, id, name, target)| Some((kind, id, name, target.as_ref()?)));
     let resolve = |(kind, id, name, target): (&'static str, ObjectId, &'a String, &'a FileTarget)| {
-        let file = files.get(&id).ok_or_else(|| format!("{kind} {name} was removed"))?;
+        let file = files.get(&id).context(format!("{kind} {name} was removed"))?;
         Ok(Reference { kind, name, target, file })
     };
     with_target.map(resolve).collect()
@@ -85,7 +87,7 @@ fn expand(
     all: &[Reference<'_>],
     spec: &ContainerSpec,
     context: &Context,
-) -> Result<Sensitive, String> {
+) -> io::Result<Sensitive> {
     // From then on an error's text might be made of secret data.
     let mut has_seen_secret = own.kind == SECRET;
     let mut lookup = |function: &str, key: &str| {
@@ -101,7 +103,7 @@ fn expand(
     let expanded = context.expand_file(&own.file.data.0, &mut lookup);
     expanded.map(Sensitive).map_err(|error| {
         let why = if has_seen_secret { format!("line {} cannot be expanded", error.line) } else { error.to_string() };
-        format!("the template of {} {}: {why}", own.kind, own.name)
+        io::Error::other(format!("the template of {} {}: {why}", own.kind, own.name))
     })
 }
 
@@ -113,7 +115,7 @@ mod tests {
     use skep_base::types::object::{ConfigReference, SecretReference};
 
     /// The config of a task in `slot` that has the secret `t1`.
-    fn config(slot: u64, template: &str) -> Result<String, String> {
+    fn config(slot: u64, template: &str) -> io::Result<String> {
         let target = |name: &str| Some(FileTarget { name: name.to_owned(), ..FileTarget::default() });
         let spec = ContainerSpec {
             env: vec!["S={{.Task.Slot}}".to_owned()],
@@ -140,13 +142,13 @@ mod tests {
     #[test]
     fn a_config_chooses_a_secret_by_slot_and_a_missing_one_is_named() {
         let by_slot = r#"{{ printf "t%s" .Task.Slot | secret }} {{env "S"}}"#;
-        assert_eq!(config(1, by_slot).as_deref(), Ok("hunter2 1"));
-        assert!(config(3, by_slot).is_err_and(|error| error.contains("no secret with the target t3")));
+        assert_eq!(config(1, by_slot).unwrap(), "hunter2 1");
+        assert!(config(3, by_slot).is_err_and(|error| error.to_string().contains("no secret with the target t3")));
     }
 
     #[test]
     fn an_error_never_shows_secret_data() {
-        let error = config(1, r#"{{secret "t1" | config}}"#).expect_err("there is no such config");
+        let error = config(1, r#"{{secret "t1" | config}}"#).expect_err("there is no such config").to_string();
         assert_eq!(error, "the template of config c: line 1 cannot be expanded");
     }
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use serde_json::Value;
 
 use skep_base::http::{Body, Request, Response};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::types::workload::docker_socket::LOCAL_ONLY_HEADER;
 use skep_transport::client::connect_unix;
 use skep_transport::manager_slot::CONNECT_TIMEOUT;
 
 /// `None` if there is no such object, or the node has no containers.
-pub fn call(socket: &Path, method: &str, target: &str) -> Result<Option<Value>, String> {
+pub fn call(socket: &Path, method: &str, target: &str) -> io::Result<Option<Value>> {
     let call = || {
         let connection = connect_unix(socket, CONNECT_TIMEOUT)?;
         connection.set_read_timeout(Some(if method == "GET" { 2 * CONNECT_TIMEOUT } else { DELETE_TIMEOUT }))?;
@@ -29,7 +29,7 @@ pub fn call(socket: &Path, method: &str, target: &str) -> Result<Option<Value>, 
             _ => Err(io::Error::other(body["message"].as_str().unwrap_or("it has refused").to_owned())),
         }
     };
-    call().map_err(|error| format!("the node's Docker API: {}", describe(&error)))
+    call().context("the node's Docker API")
 }
 
 const MAX_ANSWER_BYTES: usize = 900 << 10;

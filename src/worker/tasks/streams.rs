@@ -1,5 +1,6 @@
 //! Serves what the managers ask of this node's tasks: streams, each on threads of its own, and reads of usage.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,6 +19,7 @@ use crate::https::protocol;
 use crate::linux::budget::Pool;
 use crate::shim::layout::Layout;
 use skep_base::http::Query;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::metrics::{Gauge, Metrics};
 use skep_base::sys::queue::{Receiver, Sender, bounded};
 use skep_base::sys::thread;
@@ -142,6 +144,7 @@ impl Streams {
             (Some(helpers), Some(claim)) => drop(thread::spawn("usage", move || {
                 let usage = reach::usage(&helpers, tasks.into_iter().take(MAX_USAGE_TASKS).collect());
                 drop(claim);
+                let usage = usage.map_err(|error| error.to_string());
                 answer(usage.map(|all| all.iter().map(|(task, usage)| TaskUsage::of(*task, usage)).collect()));
             })),
         }
@@ -179,7 +182,7 @@ fn serve(
     // A manager, or this daemon for its control socket, has authorized the request.
     let (request, principal) = stream.receive()?.into_request().ok_or_else(unexpected)?;
     let who = principal.map_or_else(|| "a manager".to_owned(), |principal| principal.to_string());
-    let refused = |why: String| Status::new(Code::FailedPrecondition, why);
+    let refused = |error: io::Error| Status::new(Code::FailedPrecondition, error.to_string());
     if helpers.is_none() && matches!(request, Request::Volumes { action: VolumeAction::Survey(_), .. }) {
         return stream.send(&Message::Json(serde_json::json!(Survey::default()).to_string()));
     }
@@ -206,8 +209,8 @@ fn serve(
         relay(stream, &job, "the node's shim");
         return Ok(());
     }
-    let helpers = helpers
-        .ok_or_else(|| refused("the node's executors have no way to reach into tasks and volumes".to_owned()))?;
+    let helpers =
+        helpers.context("the node's executors have no way to reach into tasks and volumes").map_err(refused)?;
     let (task, action) = match request {
         Request::Task { task, action, .. } => (task, action),
         Request::Volumes { action: VolumeAction::Transfer(action), .. } => {
@@ -255,8 +258,8 @@ fn serve(
 }
 
 /// What the node's Docker API says of a task's container; `null` if it has none.
-fn inspect(docker_socket: Option<&Path>, task: ObjectId) -> Result<String, String> {
-    let socket = docker_socket.ok_or("the task's node has no Docker API")?;
+fn inspect(docker_socket: Option<&Path>, task: ObjectId) -> io::Result<String> {
+    let socket = docker_socket.context("the task's node has no Docker API")?;
     let filters = serde_json::json!({ "label": [format!("com.docker.swarm.task.id={task}")] });
     let query = Query::default().with("all", 1).with("filters", filters);
     let listed = local_api::call(socket, "GET", &format!("/containers/json?{query}"))?.unwrap_or_default();
@@ -285,7 +288,7 @@ fn on_entry(stream: &Stream, action: EntryAction, data_dir: &Path) -> Result<(),
     }
 }
 
-fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Result<serde_json::Value, String> {
+fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> io::Result<serde_json::Value> {
     match action {
         VolumeAction::Measure(names) => {
             let sizes = names.into_iter().map(|name| volumes.size_bytes(&name).map(|size| (name, size.into())));
@@ -295,7 +298,7 @@ fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Res
             .remove(&name)
             .inspect(|()| info!("deleted the volume {name} for {who}"))
             .map(|()| serde_json::Value::Null),
-        VolumeAction::Transfer(_) => Err(unexpected().message),
+        VolumeAction::Transfer(_) => bail!("{}", unexpected().message),
         VolumeAction::Survey(query) => Ok(serde_json::json!(volumes.survey(parse(&query)?)?)),
         VolumeAction::Adopt(adoption) => {
             let adoption: Adoption = parse(&adoption)?;
@@ -307,8 +310,8 @@ fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction, who: &str) -> Res
     }
 }
 
-fn parse<T: serde::de::DeserializeOwned>(json: &str) -> Result<T, String> {
-    serde_json::from_slice(json.as_bytes()).map_err(|error| format!("the request cannot be read: {error}"))
+fn parse<T: serde::de::DeserializeOwned>(json: &str) -> io::Result<T> {
+    serde_json::from_slice(json.as_bytes()).context("the request cannot be read")
 }
 
 fn busy() -> Status {

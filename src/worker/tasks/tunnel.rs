@@ -12,7 +12,7 @@ use crate::network::driver::NetworksClient;
 use crate::network::state::{TunnelState, TunnelStatus};
 use crate::network::tunnel::requirements;
 use crate::shim::layout::Layout;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::metrics::{Gauge, Metrics};
 use skep_base::sys::mutex::lock;
 use skep_base::sys::thread;
@@ -91,7 +91,7 @@ impl Tunnel {
     pub fn report(&self) -> Report {
         let mut report = lock(&self.shared.report).clone();
         if report.end.is_none() && report.error.is_none() {
-            report.error = requirements::foresee().err();
+            report.error = requirements::foresee().err().map(|error| error.to_string());
         }
         report
     }
@@ -127,14 +127,14 @@ fn run(shared: &Shared, helpers: &Helpers, wake: &Wake) {
         // Any job for a helper starts a shim.
         let status = shared.exchange(&mut sent).or_else(|_| {
             reach::devices(helpers, Default::default())?;
-            shared.exchange(&mut sent).map_err(|error| format!("its shim does not answer: {}", describe(&error)))
+            shared.exchange(&mut sent).context("its shim does not answer")
         });
         let wanted = sent.as_ref().and_then(Option::as_ref);
         let is_calm = status.as_ref().ok().zip(wanted).is_some_and(|(status, wanted)| is_settled(status, wanted));
         match status {
             Ok(status) => shared.note(status),
             // The tunnel outlives the shim, so its key stays valid.
-            Err(error) => lock(&shared.report).error = Some(error),
+            Err(error) => lock(&shared.report).error = Some(error.to_string()),
         }
         let is_idle = lock(&shared.wanted).is_none() && !shared.client.has_tunnel();
         let interval = if is_calm { SETTLED_INTERVAL } else { INTERVAL };

@@ -3,6 +3,7 @@
 //! A short-lived thread asks the shim every 30 seconds, and only while a task has such a volume.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -94,7 +95,7 @@ impl VolumeWatch {
     }
 }
 
-fn look(node: &NodeVolumes<'_>, volumes: BTreeMap<String, bool>, findings: &Findings) -> Result<(), String> {
+fn look(node: &NodeVolumes<'_>, volumes: BTreeMap<String, bool>, findings: &Findings) -> io::Result<()> {
     let mut names = Vec::new();
     let mut watched = Vec::new();
     for (name, is_database) in volumes {

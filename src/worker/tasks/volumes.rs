@@ -1,5 +1,6 @@
 //! Surveys, measures and deletes a node's named volumes: its own, and through its Docker API those of its engine.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{local_api, reach};
@@ -19,7 +20,7 @@ pub struct NodeVolumes<'a> {
 }
 
 impl NodeVolumes<'_> {
-    pub fn survey(&self, mut query: Query) -> Result<Survey, String> {
+    pub fn survey(&self, mut query: Query) -> io::Result<Survey> {
         let images = std::mem::take(&mut query.images);
         let mut survey = reach::survey(self.helpers, query)?;
         for image in images {
@@ -36,7 +37,7 @@ impl NodeVolumes<'_> {
     }
 
     /// What the volume or the claimed path takes on disk. `None` if the node has no such volume.
-    pub fn size_bytes(&self, name: &str) -> Result<Option<u64>, String> {
+    pub fn size_bytes(&self, name: &str) -> io::Result<Option<u64>> {
         if let Some(path) = path_of(name) {
             return reach::disk_usage(self.helpers, path.into());
         }
@@ -44,13 +45,13 @@ impl NodeVolumes<'_> {
     }
 
     /// Returns the directory that has a volume's files, or `None` if the node has no such volume.
-    pub fn contents(&self, name: &str) -> Result<Option<PathBuf>, String> {
+    pub fn contents(&self, name: &str) -> io::Result<Option<PathBuf>> {
         let own = Volumes::of(self.data_dir).contents(name).filter(|dir| dir.exists());
         own.map_or_else(|| self.of_engine(name), |dir| Ok(Some(dir)))
     }
 
     /// A volume that is not there is no error.
-    pub fn remove(&self, name: &str) -> Result<(), String> {
+    pub fn remove(&self, name: &str) -> io::Result<()> {
         // That API also has the volumes of built-in containers, and knows which of them are in use.
         if let Some(socket) = self.docker_socket {
             local_api::call(socket, "DELETE", &format!("/volumes/{}", encode_path(name)))?;
@@ -60,12 +61,12 @@ impl NodeVolumes<'_> {
             return Ok(());
         }
         if let Some(task) = shim::processes_with_volume(self.data_dir, name).first() {
-            return Err(format!("task {task} uses it"));
+            bail!("task {task} uses it");
         }
         own.discard(name).and_then(|()| reach::delete_discarded_volumes(self.helpers))
     }
 
-    fn of_engine(&self, name: &str) -> Result<Option<PathBuf>, String> {
+    fn of_engine(&self, name: &str) -> io::Result<Option<PathBuf>> {
         let inspect = |socket| local_api::call(socket, "GET", &format!("/volumes/{}", encode_path(name)));
         let volume = self.docker_socket.map(inspect).transpose()?.flatten();
         Ok(volume.and_then(|volume| volume["Mountpoint"].as_str().map(PathBuf::from)))

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{BUFFER_BYTES, Content, Saved, Upload, resolve};
+use crate::bail;
 use crate::image::archive::{Archive, Kind};
 use crate::image::digest::Digest;
 use crate::image::manifest::{ConfigBlob, Manifest};
-use crate::sys::error::describe;
 use crate::types::workload::pushed::{Blob, Version};
 
 /// The image of one platform.
@@ -41,7 +41,7 @@ pub struct KnownLayer {
 
 impl Saved {
     /// Adds the one image in the output of `docker save`. The `skipped` layers are neither hashed nor kept.
-    pub fn add_built(&mut self, input: impl io::Read, skipped: &KnownLayers) -> Result<Built, String> {
+    pub fn add_built(&mut self, input: impl io::Read, skipped: &KnownLayers) -> io::Result<Built> {
         self.files.clear();
         self.read_files(input, skipped)?;
         let version = self.images()?.swap_remove(0).version;
@@ -49,16 +49,14 @@ impl Saved {
     }
 
     /// Finds the fingerprint and the layers of the image whose files were read last, and forgets those files.
-    pub(super) fn describe_built(&mut self, mut version: Version, skipped: &KnownLayers) -> Result<Built, String> {
-        let Manifest::Image { config, layers } =
-            Manifest::parse(&self.read(&version.blobs[0])?).map_err(|error| error.to_string())?
-        else {
-            return Err("it has several platforms".to_owned());
+    pub(super) fn describe_built(&mut self, mut version: Version, skipped: &KnownLayers) -> io::Result<Built> {
+        let Manifest::Image { config, layers } = Manifest::parse(&self.read(&version.blobs[0])?)? else {
+            bail!("it has several platforms");
         };
         let config_blob = Blob { digest: config.digest.to_string(), size: config.size };
         let config_bytes = self.read(&config_blob)?;
-        let parsed_config = ConfigBlob::parse(&config_bytes).map_err(|error| error.to_string())?;
-        let diff_ids = parsed_config.diff_ids(layers.len()).map_err(|error| error.to_string())?;
+        let parsed_config = ConfigBlob::parse(&config_bytes)?;
+        let diff_ids = parsed_config.diff_ids(layers.len())?;
 
         let files = std::mem::take(&mut self.files);
         let mut known = KnownLayers::new();
@@ -67,7 +65,7 @@ impl Saved {
         self.links.clear();
         for (layer, diff_id) in layers.iter().zip(diff_ids) {
             let Some((path, (_, content))) = files.iter().find(|(_, (digest, _))| *digest == layer.digest) else {
-                return Err(format!("it lacks the layer {}", layer.digest));
+                bail!("it lacks the layer {}", layer.digest);
             };
             let blob = Blob { digest: layer.digest.to_string(), size: content.size() };
             let (fingerprint, file_bytes) = match skipped.values().find(|known| known.blob == blob) {
@@ -99,18 +97,20 @@ impl Saved {
         self.add(note)
     }
 
-    fn read_files(&mut self, input: impl io::Read, skipped: &KnownLayers) -> Result<(), String> {
-        let unreadable = |error: io::Error| describe(&error);
+    fn read_files(&mut self, input: impl io::Read, skipped: &KnownLayers) -> io::Result<()> {
         let mut archive = Archive::new(BufReader::with_capacity(BUFFER_BYTES, input));
-        while let Some(entry) = archive.next_entry().map_err(unreadable)? {
+        while let Some(entry) = archive.next_entry()? {
             let path = resolve("", &entry.path);
             match (entry.kind, skipped.get(&path)) {
                 (Kind::File, Some(KnownLayer { blob, .. })) => {
-                    self.files.insert(path, (Digest::parse(&blob.digest)?, Content::Skipped { size: blob.size }));
+                    self.files.insert(
+                        path,
+                        (Digest::parse(&blob.digest).map_err(io::Error::other)?, Content::Skipped { size: blob.size }),
+                    );
                 }
                 (Kind::File, None) => {
                     let mut upload = Upload::new()?;
-                    archive.content(|piece| upload.write_all(piece)).map_err(unreadable)?;
+                    archive.content(|piece| upload.write_all(piece))?;
                     self.files.insert(path, upload.finish());
                 }
                 (Kind::Symlink(to), _) => drop(self.links.insert(path.clone(), resolve(&format!("{path}/.."), &to))),

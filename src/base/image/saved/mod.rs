@@ -24,10 +24,11 @@ use super::compression::decompressed;
 use super::config::nullable;
 use super::error::printable;
 use super::manifest::{ConfigBlob, MAX_CONFIG_BYTES, Manifest};
+use crate::bail;
 use crate::image::digest::{Digest, Hasher};
 use crate::image::platform::Platform;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::error::describe;
+use crate::sys::error::{Context as _, describe};
 use crate::types::workload::pushed::{Blob, Version};
 
 /// The files of an archive or a layout.
@@ -70,7 +71,7 @@ impl Saved {
     }
 
     /// Reads a tar archive, plain or in gzip or zstd, and tells `progress` how many bytes it has read.
-    pub fn archive(mut input: File, mut progress: impl FnMut(u64)) -> Result<Self, String> {
+    pub fn archive(mut input: File, mut progress: impl FnMut(u64)) -> io::Result<Self> {
         let mut magic = [0; 1];
         let is_at_start =
             input.metadata().is_ok_and(|it| it.is_file()) && input.stream_position().is_ok_and(|at| at == 0);
@@ -78,14 +79,13 @@ impl Saved {
         let is_plain = is_at_start
             && input.read_at(&mut magic, 0).is_ok()
             && !matches!(magic, [0x1f | 0x28 | b'B' | 0x50..=0x5f | 0xfd]);
-        let unreadable = |error: io::Error| describe(&error);
-        let file = Arc::new(if is_plain { input.try_clone().map_err(unreadable)? } else { spool()? });
+        let file = Arc::new(if is_plain { input.try_clone()? } else { spool()? });
         let position = Cell::new(0);
         let mut saved = Self::default();
-        let source = decompressed(BufReader::with_capacity(BUFFER_BYTES, input)).map_err(unreadable)?;
+        let source = decompressed(BufReader::with_capacity(BUFFER_BYTES, input))?;
         let reader = BufReader::with_capacity(BUFFER_BYTES, Tee { source, copy: (!is_plain).then_some(&*file) });
         let mut archive = Archive::new(Counted { reader, position: &position });
-        while let Some(entry) = archive.next_entry().map_err(unreadable)? {
+        while let Some(entry) = archive.next_entry()? {
             let path = resolve("", &entry.path);
             let offset = position.get();
             let mut hasher = Hasher::default();
@@ -94,7 +94,7 @@ impl Saved {
                 progress(position.get());
                 Ok(())
             };
-            archive.content(hash).map_err(unreadable)?;
+            archive.content(hash)?;
             match entry.kind {
                 Kind::File => {
                     let content = Content::Part { file: file.clone(), offset, size: position.get() - offset };
@@ -105,7 +105,7 @@ impl Saved {
                 _ => {}
             }
             if saved.files.len() + saved.links.len() > MAX_ENTRIES {
-                return Err(format!("it has more than {MAX_ENTRIES} files, and so is no image's archive; {NOT_SAVED}"));
+                bail!("it has more than {MAX_ENTRIES} files, and so is no image's archive; {NOT_SAVED}");
             }
         }
         // The writer of a pipe must not find it closed.
@@ -113,14 +113,14 @@ impl Saved {
         Ok(saved)
     }
 
-    pub fn images(&mut self) -> Result<Vec<SavedImage>, String> {
+    pub fn images(&mut self) -> io::Result<Vec<SavedImage>> {
         let images = match (self.json("index.json")?, self.json("manifest.json")?) {
             (Some(index), _) => self.of_index(&index)?,
             (None, Some(manifests)) => self.of_docker_manifests(manifests)?,
-            (None, None) if self.files.is_empty() && self.dir.is_none() => return Err("it is empty".to_owned()),
-            (None, None) => return Err(format!("it has neither index.json nor manifest.json; {NOT_SAVED}")),
+            (None, None) if self.files.is_empty() && self.dir.is_none() => bail!("it is empty"),
+            (None, None) => bail!("it has neither index.json nor manifest.json; {NOT_SAVED}"),
         };
-        if images.is_empty() { Err("it holds no image".to_owned()) } else { Ok(images) }
+        if images.is_empty() { bail!("it holds no image") } else { Ok(images) }
     }
 
     /// The content of a blob that one of [`Self::images`] names.
@@ -129,7 +129,7 @@ impl Saved {
         (!matches!(content, Content::Skipped { .. })).then_some(Reader { content, position: 0 })
     }
 
-    fn of_index(&mut self, index: &Value) -> Result<Vec<SavedImage>, String> {
+    fn of_index(&mut self, index: &Value) -> io::Result<Vec<SavedImage>> {
         let entries = index["manifests"].as_array().cloned().unwrap_or_default();
         let name = |entry: &Value| {
             let annotation = |key: &str| entry["annotations"][key].as_str();
@@ -153,13 +153,13 @@ impl Saved {
     }
 
     /// The image or images that an entry of an index leads to.
-    fn version(&mut self, entry: &Value, depth: usize) -> Result<Version, String> {
-        let digest = Digest::parse(entry["digest"].as_str().unwrap_or_default())?;
+    fn version(&mut self, entry: &Value, depth: usize) -> io::Result<Version> {
+        let digest = Digest::parse(entry["digest"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
         let manifest = self.blob(&digest)?;
         let bytes = self.read(&manifest)?;
         let parsed: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        match Manifest::parse(&bytes).map_err(|error| error.to_string())? {
-            Manifest::Index(_) if depth >= MAX_NESTED_INDEXES => Err("it has too many nested indexes".to_owned()),
+        match Manifest::parse(&bytes)? {
+            Manifest::Index(_) if depth >= MAX_NESTED_INDEXES => bail!("it has too many nested indexes"),
             Manifest::Index(_) => self.choose(parsed["manifests"].as_array().map_or(&[], Vec::as_slice), depth + 1),
             Manifest::Image { config, layers } => {
                 let config = self.blob(&config.digest)?;
@@ -170,10 +170,10 @@ impl Saved {
     }
 
     /// An index often names platforms whose blobs were not saved, so a new one is made of those that were.
-    fn choose(&mut self, entries: &[Value], depth: usize) -> Result<Version, String> {
+    fn choose(&mut self, entries: &[Value], depth: usize) -> io::Result<Version> {
         let is_image = |entry: &&Value| !matches!(entry["platform"]["os"].as_str(), Some("unknown" | "windows"));
         if entries.len() > MAX_PLATFORMS {
-            return Err(format!("an index has more than {MAX_PLATFORMS} entries"));
+            bail!("an index has more than {MAX_PLATFORMS} entries");
         }
         let mut whole = Vec::new();
         let mut others = Vec::new();
@@ -185,14 +185,14 @@ impl Saved {
             match (self.version(entry, depth), platform) {
                 (Ok(version), _) if version.platforms.len() == 1 => whole.push(version),
                 (Err(why), Some(platform)) if has_manifest => {
-                    partial.push(format!("for {platform}, {why}; {INCOMPLETE}"))
+                    partial.push(format!("for {platform}, {}; {INCOMPLETE}", describe(&why)))
                 }
                 (other, _) => others.push(other),
             }
         }
         if whole.is_empty() {
-            let mut results = partial.into_iter().map(Err).chain(others);
-            return results.next().unwrap_or(Err("an index is empty".to_owned()));
+            let mut results = partial.into_iter().map(|why| Err(io::Error::other(why))).chain(others);
+            return results.next().context("an index is empty")?;
         }
         self.warnings.extend(partial.iter().map(|why| format!("a platform is left out: {why}")));
         Ok(self.join(whole))
@@ -214,7 +214,7 @@ impl Saved {
         version(index, INDEX, platforms, whole.into_iter().flat_map(|it| it.blobs))
     }
 
-    fn of_docker_manifests(&mut self, manifests: Value) -> Result<Vec<SavedImage>, String> {
+    fn of_docker_manifests(&mut self, manifests: Value) -> io::Result<Vec<SavedImage>> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Entry {
@@ -224,9 +224,10 @@ impl Saved {
             #[serde(default, deserialize_with = "nullable")]
             layers: Vec<String>,
         }
-        let entries: Vec<Entry> = super::json::from_value(manifests)
-            .map_err(|error| format!("its manifest.json is malformed: {}", printable(&error.to_string())))?;
-        let mut image = |Entry { config, repo_tags, layers }| -> Result<SavedImage, String> {
+        let entries: Vec<Entry> = super::json::from_value(manifests).map_err(|error| {
+            io::Error::other(format!("its manifest.json is malformed: {}", printable(&error.to_string())))
+        })?;
+        let mut image = |Entry { config, repo_tags, layers }| -> io::Result<SavedImage> {
             let config = self.file(&config)?;
             let layers: Vec<Blob> = layers.iter().map(|path| self.file(path)).collect::<Result<_, _>>()?;
             Ok(SavedImage { names: repo_tags, version: self.plain_image(config, layers)? })
@@ -235,7 +236,7 @@ impl Saved {
     }
 
     /// Makes a manifest for an image that has none of its own.
-    fn plain_image(&mut self, config: Blob, layers: Vec<Blob>) -> Result<Version, String> {
+    fn plain_image(&mut self, config: Blob, layers: Vec<Blob>) -> io::Result<Version> {
         let descriptor = |kind: &str, blob: &Blob| {
             let media_type = format!("application/vnd.oci.image.{kind}");
             json!({ "mediaType": media_type, "digest": blob.digest, "size": blob.size })
@@ -246,13 +247,13 @@ impl Saved {
             "config": descriptor("config.v1+json", &config),
             "layers": layers.iter().map(|layer| descriptor("layer.v1.tar", layer)).collect::<Value>(),
         }));
-        Manifest::parse(&self.read(&manifest)?).map_err(|error| error.to_string())?;
+        Manifest::parse(&self.read(&manifest)?)?;
         self.image(manifest, MANIFEST, config, layers)
     }
 
-    fn image(&self, manifest: Blob, media_type: &str, config: Blob, layers: Vec<Blob>) -> Result<Version, String> {
-        let parsed = ConfigBlob::parse(&self.read(&config)?).map_err(|error| error.to_string())?;
-        let diff_ids = parsed.diff_ids(layers.len()).map_err(|error| error.to_string())?;
+    fn image(&self, manifest: Blob, media_type: &str, config: Blob, layers: Vec<Blob>) -> io::Result<Version> {
+        let parsed = ConfigBlob::parse(&self.read(&config)?)?;
+        let diff_ids = parsed.diff_ids(layers.len())?;
         // In Docker's older format nothing else names the digest of a layer.
         for (layer, diff_id) in layers.iter().zip(diff_ids).filter(|(layer, id)| layer.digest != id.to_string()) {
             let mut magic = [0; 2];
@@ -261,46 +262,45 @@ impl Saved {
             if content.read_exact(&mut magic).is_err()
                 || !matches!(magic, [0x1f, 0x8b] | [0x28, 0xb5] | [0x50..=0x5f, 0x2a] | [0xfd, b'7'] | [b'B', b'Z'])
             {
-                return Err(format!("its layer {diff_id} is damaged, or compressed in an unknown format"));
+                bail!("its layer {diff_id} is damaged, or compressed in an unknown format");
             }
         }
         let platform = printable(&parsed.platform().to_string());
         Ok(version(manifest, &printable(media_type), vec![platform], [config].into_iter().chain(layers)))
     }
 
-    fn blob(&mut self, digest: &Digest) -> Result<Blob, String> {
+    fn blob(&mut self, digest: &Digest) -> io::Result<Blob> {
         let blob = self.file(&format!("blobs/sha256/{}", digest.hex()))?;
-        if blob.digest == digest.to_string() { Ok(blob) } else { Err(format!("its blob {digest} is damaged")) }
+        if blob.digest == digest.to_string() { Ok(blob) } else { bail!("its blob {digest} is damaged") }
     }
 
-    fn file(&mut self, path: &str) -> Result<Blob, String> {
-        self.find(path)?.ok_or_else(|| format!("it lacks the file {}", printable(path)))
+    fn file(&mut self, path: &str) -> io::Result<Blob> {
+        self.find(path)?.context(format!("it lacks the file {}", printable(path)))
     }
 
-    fn find(&mut self, path: &str) -> Result<Option<Blob>, String> {
+    fn find(&mut self, path: &str) -> io::Result<Option<Blob>> {
         let path = resolve("", path.as_bytes());
         let path = self.links.get(&path).cloned().unwrap_or(path);
         if let Some(file) = self.dir.as_ref().map(|dir| dir.join(&path)).filter(|it| it.is_file())
             && !self.files.contains_key(&path)
         {
-            let whole = whole_file(&file).map_err(|error| format!("{}: {}", file.display(), describe(&error)))?;
+            let whole = whole_file(&file).context(file.display().to_string())?;
             self.files.insert(path.clone(), whole);
         }
         Ok(self.files.get(&path).cloned().map(|(digest, content)| self.insert(digest, content)))
     }
 
-    fn json(&mut self, path: &str) -> Result<Option<Value>, String> {
+    fn json(&mut self, path: &str) -> io::Result<Option<Value>> {
         let Some(blob) = self.find(path)? else { return Ok(None) };
-        serde_json::from_slice(&self.read(&blob)?)
-            .map(Some)
-            .map_err(|error| format!("its {path} is malformed: {error}"))
+        serde_json::from_slice(&self.read(&blob)?).map(Some).context(format!("its {path} is malformed"))
     }
 
-    fn read(&self, blob: &Blob) -> Result<Vec<u8>, String> {
+    fn read(&self, blob: &Blob) -> io::Result<Vec<u8>> {
         let reader = if blob.size <= MAX_CONFIG_BYTES { self.open(&blob.digest) } else { None };
-        let mut reader = reader.ok_or("a manifest or configuration has more than 8 MiB")?;
+        let mut reader = reader.context("a manifest or configuration has more than 8 MiB")?;
         let mut bytes = Vec::new();
-        reader.read_to_end(&mut bytes).map(|_| bytes).map_err(|error| describe(&error))
+        reader.read_to_end(&mut bytes)?;
+        Ok(bytes)
     }
 
     fn add(&mut self, document: &Value) -> Blob {
@@ -323,9 +323,9 @@ impl Content {
         }
     }
 
-    fn read_all(&self) -> Result<Vec<u8>, String> {
+    fn read_all(&self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        Reader { content: self, position: 0 }.read_to_end(&mut bytes).map_err(|error| describe(&error))?;
+        Reader { content: self, position: 0 }.read_to_end(&mut bytes)?;
         Ok(bytes)
     }
 }
@@ -367,7 +367,7 @@ fn whole_file(path: &Path) -> io::Result<(Digest, Content)> {
 }
 
 /// A file without a name. `/tmp` is often in memory.
-fn spool() -> Result<File, String> {
+fn spool() -> io::Result<File> {
     let create = |dir: PathBuf| {
         let path = dir.join(format!("skep-image-{:016x}", OsEntropy.next_u64()));
         let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
@@ -377,7 +377,7 @@ fn spool() -> Result<File, String> {
         Some(dir) => create(dir),
         None => create("/var/tmp".into()).or_else(|_| create("/tmp".into())),
     };
-    created.map_err(|error| cannot_spool(&error).to_string())
+    created.map_err(|error| cannot_spool(&error))
 }
 
 fn cannot_spool(error: &io::Error) -> io::Error {

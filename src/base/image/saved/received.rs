@@ -10,10 +10,11 @@ use std::io::{self, BufReader, Seek as _, Write};
 use serde_json::json;
 
 use super::{BUFFER_BYTES, Built, Content, KnownLayers, Saved, cannot_spool, spool};
+use crate::bail;
 use crate::image::compression::decompressed;
 use crate::image::digest::{Digest, Hasher};
 use crate::image::manifest::{ConfigBlob, MAX_CONFIG_BYTES, Manifest};
-use crate::sys::error::describe;
+use crate::sys::error::Context as _;
 
 /// What an engine has pushed of one image.
 #[derive(Default)]
@@ -52,7 +53,7 @@ impl Received {
     }
 
     /// Returns the blobs of the image `id` that are neither received nor `known`, as the engine names them in a push.
-    pub fn lacking(&self, id: &Digest, known: &KnownLayers) -> Result<Vec<Digest>, String> {
+    pub fn lacking(&self, id: &Digest, known: &KnownLayers) -> io::Result<Vec<Digest>> {
         let mut lacking = Vec::new();
         for member in self.members(id)? {
             if !self.blobs.contains_key(&member.pushed) && known_size(known, &member.saved).is_none() {
@@ -63,18 +64,18 @@ impl Received {
     }
 
     /// Returns the configuration and then the layers. Fails if the manifest is not that of the image `id`.
-    fn members(&self, id: &Digest) -> Result<Vec<Member>, String> {
-        let manifest = Manifest::parse(&self.manifest).map_err(|error| error.to_string())?;
-        let Manifest::Image { config, layers } = manifest else { return Err("it has several platforms".to_owned()) };
+    fn members(&self, id: &Digest) -> io::Result<Vec<Member>> {
+        let manifest = Manifest::parse(&self.manifest)?;
+        let Manifest::Image { config, layers } = manifest else { bail!("it has several platforms") };
         let saved_layers: Vec<Digest> = if self.is_manifest_of(id) {
             layers.iter().map(|layer| layer.digest.clone()).collect()
         } else if config.digest == *id {
             let content = self.blobs.get(id).filter(|content| content.size() <= MAX_CONFIG_BYTES);
-            let bytes = content.ok_or("it lacks its configuration")?.read_all()?;
-            let parsed = ConfigBlob::parse(&bytes).map_err(|error| error.to_string())?;
-            parsed.diff_ids(layers.len()).map_err(|error| error.to_string())?.to_vec()
+            let bytes = content.context("it lacks its configuration")?.read_all()?;
+            let parsed = ConfigBlob::parse(&bytes)?;
+            parsed.diff_ids(layers.len())?.to_vec()
         } else {
-            return Err(format!("it is not the image {id}"));
+            bail!("it is not the image {id}");
         };
 
         let mut members = vec![Member { pushed: config.digest.clone(), saved: config.digest }];
@@ -91,22 +92,21 @@ impl Received {
     }
 
     /// Returns a received blob in the form in which the engine saves it.
-    fn saved_content(&self, member: &Member) -> Result<Content, String> {
-        let content = self.blobs.get(&member.pushed).ok_or_else(|| format!("it lacks the blob {}", member.pushed))?;
+    fn saved_content(&self, member: &Member) -> io::Result<Content> {
+        let content = self.blobs.get(&member.pushed).context(format!("it lacks the blob {}", member.pushed))?;
         if member.pushed == member.saved {
             return Ok(content.clone());
         }
         let mut upload = Upload::new()?;
-        let copied = content.decompressed().and_then(|mut layer| io::copy(&mut layer, &mut upload));
-        copied.map_err(|error| describe(&error))?;
+        io::copy(&mut content.decompressed()?, &mut upload)?;
         let (digest, content) = upload.finish();
-        if digest == member.saved { Ok(content) } else { Err(format!("its layer {} is damaged", member.saved)) }
+        if digest == member.saved { Ok(content) } else { bail!("its layer {} is damaged", member.saved) }
     }
 }
 
 impl Saved {
     /// Adds the image `id` from what an engine has pushed of it. The `known` layers need not have been received.
-    pub fn add_received(&mut self, received: &Received, id: &Digest, known: &KnownLayers) -> Result<Built, String> {
+    pub fn add_received(&mut self, received: &Received, id: &Digest, known: &KnownLayers) -> io::Result<Built> {
         self.files.clear();
         let path_of = |digest: &Digest| format!("blobs/sha256/{}", digest.hex());
         let mut blobs = Vec::new();
@@ -139,7 +139,7 @@ impl Saved {
 }
 
 impl Upload {
-    pub fn new() -> Result<Self, String> {
+    pub fn new() -> io::Result<Self> {
         Ok(Self { file: spool()?, hasher: Hasher::default(), size_bytes: 0 })
     }
 
@@ -259,7 +259,7 @@ mod tests {
         let new = Example::new("new");
         let known = old.saved(&old.layers).layers;
         let refusal = |received: &Received| {
-            Saved::default().add_received(received, &Digest::of(&new.config), &known).err().unwrap()
+            Saved::default().add_received(received, &Digest::of(&new.config), &known).err().unwrap().to_string()
         };
         assert!(refusal(&old.pushed(&old.compressed[1])).contains("it is not the image"));
         assert!(refusal(&new.pushed(&old.compressed[1])).contains("it lacks the blob"));

@@ -1,7 +1,7 @@
 //! `skep image push`: reads the images, sends the blobs that the managers lack, and then writes the names.
 
 use std::fs::File;
-use std::io::{IsTerminal as _, stdin};
+use std::io::{self, IsTerminal as _, stdin};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -32,7 +32,7 @@ pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_q
             open(source, |bytes| progress.show(&format!("reading {shown}: {}", binary_size(bytes)), Vec::new))?;
         // Podman would name it `localhost/NAME`.
         let name = name.or(engine_name(source).filter(|name| !is_image_id(name)));
-        let images = named(saved.images().map_err(invalid)?, name)?;
+        let images = named(saved.images().map_err(unreadable)?, name)?;
         Ok((saved, images))
     };
     let read: Result<_, Failure> = read();
@@ -109,11 +109,12 @@ fn open(source: &Path, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
         _ if is_layout(source) => return Ok(Saved::layout(source)),
         Some(name) if engine_name(source).is_some() => return save(name, progress),
         _ if source.is_dir() => {
-            return Err(invalid("the directory has no index.json, and so is no OCI layout".to_owned()));
+            let why = "the directory has no index.json, and so is no OCI layout";
+            return Err(Failure::refused(Code::InvalidArgument, why));
         }
         _ => File::open(source),
     };
-    Saved::archive(opened.map_err(|error| Failure::internal(describe(&error)))?, progress).map_err(invalid)
+    Saved::archive(opened.map_err(|error| Failure::internal(describe(&error)))?, progress).map_err(unreadable)
 }
 
 fn is_layout(source: &Path) -> bool {
@@ -153,7 +154,7 @@ fn save(name: &str, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
             Code::NotFound,
             format!("there is no such file, and `{program} save` says: {why:.300}"),
         )),
-        _ => saved.map_err(invalid),
+        _ => saved.map_err(unreadable),
     }
 }
 
@@ -176,6 +177,6 @@ fn named(mut images: Vec<SavedImage>, name: Option<&str>) -> Result<Vec<SavedIma
     Ok(images)
 }
 
-fn invalid(why: String) -> Failure {
-    Failure::refused(Code::InvalidArgument, why)
+fn unreadable(error: io::Error) -> Failure {
+    Failure::refused(Code::InvalidArgument, describe(&error))
 }

@@ -59,7 +59,7 @@ struct Exec {
 }
 
 /// Starts the program. Returns its stream, and its process id.
-type Opener = Box<dyn Fn(ExecSpec) -> std::result::Result<(Stream, i32), String> + Send + Sync>;
+type Opener = Box<dyn Fn(ExecSpec) -> io::Result<(Stream, i32)> + Send + Sync>;
 
 #[derive(Default)]
 struct State {
@@ -108,16 +108,19 @@ pub fn create_remote(call: &mut Call<'_>) -> Result<Reply> {
     let task = remote::running_task(call)?;
     let dialer = call.manager()?.dialer();
     let container_id = remote::container_id(&task);
-    let open =
-        move |spec| await_start(dialer.reach(&task, TaskAction::Exec(spec), TIMEOUT).map_err(|status| status.message)?);
+    let open = move |spec| {
+        await_start(
+            dialer.reach(&task, TaskAction::Exec(spec), TIMEOUT).map_err(|status| io::Error::other(status.message))?,
+        )
+    };
     create(call, container_id, Box::new(open))
 }
 
-fn await_start(stream: Stream) -> std::result::Result<(Stream, i32), String> {
-    match stream.receive().map_err(|status| of_manager(status).message)? {
+fn await_start(stream: Stream) -> io::Result<(Stream, i32)> {
+    match stream.receive().map_err(|status| io::Error::other(of_manager(status).message))? {
         Message::Started { pid } => Ok((stream, pid)),
-        Message::NotStarted(why) => Err(why),
-        _ => Err("the task's node has not started the program".to_owned()),
+        Message::NotStarted(why) => bail!("{why}"),
+        _ => bail!("the task's node has not started the program"),
     }
 }
 
@@ -158,7 +161,7 @@ fn start(call: &mut Call<'_>) -> Result<Reply> {
     let user = user.clone();
     let dir = dir.clone();
     let stream = (exec.open)(ExecSpec { argv, env, user, dir, terminal: tty.then_some(size) });
-    let started = stream.map(|(stream, pid)| exec.record_start(stream, pid, size));
+    let started = stream.map(|(stream, pid)| exec.record_start(stream, pid, size)).map_err(|error| error.to_string());
     match &started {
         Ok(_) if !tty && (request.is_detached || !exec.config.stdin) => exec.send(&Message::End),
         Ok(_) => {}

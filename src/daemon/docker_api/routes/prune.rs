@@ -69,7 +69,7 @@ fn prune_engine(call: &Call<'_>) -> Result<Vec<Value>> {
         Some(discovery) if call.engine().is_some() => discovery,
         _ => return Ok(Vec::new()),
     };
-    let engine = discovery.find().map_err(|why| ApiError::new(502, why))?;
+    let engine = discovery.find().map_err(|error| ApiError::new(502, error.to_string()))?;
     let answer = engine.call("POST", &format!("/networks/prune?{}", call.query), None);
     let answer =
         answer.map_err(|error| ApiError::new(502, format!("the engine's networks are not pruned: {error}")))?;

@@ -420,7 +420,7 @@ impl Item<'_> {
 
 /// Finds the data of each volume on this node. Fails if a volume is missing, or is unfit for a backup (see `check`).
 fn locate(job: &Context<'_>, save: &Save) -> Result<Vec<BackupSource>, Fault> {
-    let stores = Stores::open(job.data_dir, job.setup).map_err(|why| Fault::new(Cause::Other, why))?;
+    let stores = Stores::open(job.data_dir, job.setup).map_err(|error| Fault::new(Cause::Other, error.to_string()))?;
     let mut sources = Vec::new();
     for volume in &save.volumes {
         let source = locate_one(&stores, volume, save.method).map_err(|fault| fault.of_volume(&volume.subject.name))?;

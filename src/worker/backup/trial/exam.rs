@@ -214,7 +214,8 @@ impl Exam<'_> {
     fn check(&self) -> Result<(), Fault> {
         self.job.check()?;
         self.bounds.check()?;
-        let running = Target::find_if_running(self.id).map_err(|why| Fault::new(Cause::Interrupted, why))?;
+        let running =
+            Target::find_if_running(self.id).map_err(|error| Fault::new(Cause::Interrupted, error.to_string()))?;
         if self.twin.was_out_of_memory() {
             let why = "the copy of its service has run out of memory";
             return Err(Fault::new(Cause::OutOfMemory, why).with_hint(MEMORY_HINT));

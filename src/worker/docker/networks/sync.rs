@@ -15,6 +15,7 @@ use super::settings::EngineNameSettings;
 use super::{Member, mtu};
 use crate::docker::engine::{Engine, EngineError};
 use crate::docker::start::Obstacle;
+
 use crate::executor::{Detach, NodeInfo};
 use crate::network::driver::{Feed, NetworksClient};
 use crate::network::state::{Container, NetworkErrors, NetworkState, Resolver, has_link_to_host, is_cut_off};
@@ -220,7 +221,7 @@ impl Shared {
 
     /// Returns when the shim routes and resolves for a task that has joined.
     pub fn confirm(&self, member: &Member) -> Result<(), Obstacle> {
-        let errors = self.send(false).map_err(Obstacle::Reject)?;
+        let errors = self.send(false)?;
         let mut ids = member.addresses().map(|(network, _)| network).chain([member.task]);
         if let Some(error) = ids.find_map(|id| errors.get(&id)) {
             let network = if member.has_overlays() { "overlay network" } else { "network" };
@@ -269,7 +270,7 @@ impl Shared {
             return Ok(None);
         }
         if let Some(overlay) = overlay {
-            self.call(|client| client.probe(self.node, overlay)).and_then(|answer| answer).map_err(Obstacle::Reject)?;
+            self.call(|client| client.probe(self.node, overlay))?.into_result()?;
         }
         let mtu = self.find_mtu(engine)?;
         self.bridges.create_gateway(engine, gateway, mtu).map_err(|error| refused("the gateway network", error))?;
@@ -285,8 +286,7 @@ impl Shared {
         if found.iter().any(|bridge| bridge.name == name && bridge.router == Some(router)) {
             return Ok(());
         }
-        let mtu = self.call(|client| client.probe(self.node, overlay)).and_then(|answer| answer);
-        let mtu = mtu.map_err(Obstacle::Reject)?;
+        let mtu = self.call(|client| client.probe(self.node, overlay))?.into_result()?;
         for bridge in found.iter().filter(|bridge| bridge.overlaps(subnet)) {
             if lock(&self.state).has_members(bridge) {
                 let whose = if bridge.name == name { "earlier tasks on" } else { "tasks of a removed network in" };
@@ -355,7 +355,7 @@ impl Shared {
     }
 
     /// Returns the shim's errors. `repeats` sends an unchanged state too, in case the shim is a new one.
-    fn send(&self, repeats: bool) -> Result<NetworkErrors, String> {
+    fn send(&self, repeats: bool) -> io::Result<NetworkErrors> {
         let mut sent = lock(&self.sent);
         let Some(mut state) = lock(&self.state).for_shim(self.node) else { return Ok(NetworkErrors::new()) };
         state.nameservers = self.settings.get().nameservers.unwrap_or_default();
@@ -364,7 +364,7 @@ impl Shared {
     }
 
     /// Starts a shim if none answers.
-    fn call<T>(&self, request: impl Fn(&NetworksClient) -> io::Result<T>) -> Result<T, String> {
+    fn call<T>(&self, request: impl Fn(&NetworksClient) -> io::Result<T>) -> io::Result<T> {
         self.shim.with_shim(|| request(&self.client))
     }
 

@@ -455,5 +455,5 @@ fn discovery_skips_skep_and_keeps_to_the_first_engine() {
     assert_eq!(discovery.find().unwrap().socket, first.socket);
     assert!(own.state().calls.is_empty());
     first.change(|state| state.is_down = true);
-    assert!(discovery.find().unwrap_err().contains("first"));
+    assert!(discovery.find().unwrap_err().to_string().contains("first"));
 }

@@ -137,10 +137,10 @@ fn what_the_engine_would_ignore_is_refused() {
     };
     let subpath = MountKind::Volume(VolumeOptions { subpath: "a".to_owned(), ..VolumeOptions::default() });
     assert_eq!(
-        check(subpath.clone(), 41).unwrap_err(),
+        check(subpath.clone(), 41).unwrap_err().to_string(),
         "mount /m: volume-subpath needs Engine API 1.45, and Docker has 1.41"
     );
-    assert_eq!(check(subpath, 45), Ok(()));
+    check(subpath, 45).unwrap();
     assert!(check(MountKind::Cluster, 45).is_err());
 }
 

@@ -2,11 +2,13 @@
 //! unicast adverts between the addresses that the entry nodes have in the swarm.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use skep_base::sys::error::Context as _;
 use skep_base::sys::links::FLOATING_LABEL;
 use skep_base::types::NodeId;
 use skep_base::types::workload::addresses::is_relative;
@@ -35,12 +37,12 @@ impl Instance {
         node: NodeId,
         hosts: &BTreeMap<NodeId, Vec<IpAddr>>,
         own: &[(String, IpNet)],
-    ) -> Result<Self, String> {
+    ) -> io::Result<Self> {
         if let Some((link, _)) = own.iter().find(|(_, net)| net.addr() == address) {
-            return Err(format!("{address} is a fixed address of {link}; remove it there, or choose a free address"));
+            bail!("{address} is a fixed address of {link}; remove it there, or choose a free address");
         }
         if hosts.values().flatten().any(|ip| *ip == address) {
-            return Err(format!("{address} is the address of an entry node; choose a free address"));
+            bail!("{address} is the address of an entry node; choose a free address");
         }
 
         // The peers are the addresses of the other entry nodes, in the IP version that the adverts use.
@@ -54,14 +56,14 @@ impl Instance {
             usable_addresses.iter().copied().filter(|(_, net)| net.addr().is_ipv4() == is_ipv4).collect();
         let swarm_ips = hosts.get(&node).map(Vec::as_slice).unwrap_or_default();
         let (source_link, source_net) = choose_source(&source_candidates, swarm_ips, address, &peers)
-            .ok_or("this machine has no address from which to reach the other entry nodes")?;
+            .context("this machine has no address from which to reach the other entry nodes")?;
 
         // Choose the link that gets the floating address. Both links' names go into the configuration unquoted.
         let link = choose_link(&usable_addresses, address, source_link);
         for name in [link, source_link.as_str()] {
             let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
             if !is_plain {
-                return Err(format!("keepalived cannot be given the link {name:?}; rename it"));
+                bail!("keepalived cannot be given the link {name:?}; rename it");
             }
         }
 
@@ -191,7 +193,7 @@ fn reachable(ips: &[IpAddr]) -> Vec<IpAddr> {
 
 /// Chooses the IP version of the adverts, and returns `true` for IPv4. Every entry node must have an address of that
 /// version. The version of the floating address is tried first.
-fn uses_ipv4(address: IpAddr, hosts: &BTreeMap<NodeId, Vec<IpAddr>>) -> Result<bool, &'static str> {
+fn uses_ipv4(address: IpAddr, hosts: &BTreeMap<NodeId, Vec<IpAddr>>) -> io::Result<bool> {
     for is_ipv4 in [address.is_ipv4(), !address.is_ipv4()] {
         let suits_all_nodes = hosts.values().all(|node_ips| {
             // A node without any reachable address does not restrict the choice.
@@ -202,7 +204,7 @@ fn uses_ipv4(address: IpAddr, hosts: &BTreeMap<NodeId, Vec<IpAddr>>) -> Result<b
             return Ok(is_ipv4);
         }
     }
-    Err("VRRP needs all entry nodes to advertise IPv4 addresses, or all IPv6 addresses")
+    bail!("VRRP needs all entry nodes to advertise IPv4 addresses, or all IPv6 addresses")
 }
 
 /// Returns a link-local IPv6 address that represents an IPv4 floating address in adverts over IPv6. Returns `None` for
@@ -222,7 +224,7 @@ mod tests {
         ["lo 127.0.0.1/8", "eth0 192.0.2.2/24", "eth1 10.0.0.2/24", "eth1 fd00::2/64", "a#b 10.1.0.2/24"];
 
     /// The second of `hosts` is this node. Returns the configuration on one line.
-    fn check(address: &str, hosts: &[&str]) -> Result<String, String> {
+    fn check(address: &str, hosts: &[&str]) -> io::Result<String> {
         let ips = hosts.iter().map(|ips| ips.split_whitespace().map(|ip| ip.parse().unwrap()).collect());
         let own =
             OWN.map(|line| line.split_once(' ').map(|(link, net)| (link.to_owned(), net.parse().unwrap())).unwrap());

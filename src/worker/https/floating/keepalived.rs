@@ -18,7 +18,7 @@ use super::instance::{self, Instance};
 use crate::https::child::{self, Child, Launch};
 use crate::linux::spawn;
 use skep_base::sys::child::find_program;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::links;
 use skep_base::sys::time::Instant;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
@@ -63,12 +63,12 @@ pub fn release(address: IpAddr) {
 
 impl Keepalived {
     /// Writes keepalived's files into `dir`, and starts keepalived with the settings of `instance`.
-    pub fn start(program: &Path, dir: &Path, instance: Instance) -> Result<Self, String> {
-        prepare_files(dir, &instance).map_err(cannot_write)?;
-        let directory = File::open(dir).map_err(cannot_write)?;
-        let output = child::output_file().map_err(cannot_write)?;
+    pub fn start(program: &Path, dir: &Path, instance: Instance) -> io::Result<Self> {
+        prepare_files(dir, &instance).context(CANNOT_WRITE)?;
+        let directory = File::open(dir).context(CANNOT_WRITE)?;
+        let output = child::output_file().context(CANNOT_WRITE)?;
         // The note tells a later shim with which settings keepalived was started.
-        let note = serde_json::to_string(&instance).map_err(|error| cannot_write(error.into()))?;
+        let note = serde_json::to_string(&instance).context(CANNOT_WRITE)?;
 
         let [main_pid_file, vrrp_pid_file] = PID_FILES;
         let mut argv = vec![program.display().to_string()];
@@ -106,12 +106,12 @@ impl Keepalived {
 
     /// Applies a new configuration. New peers need only a reload, which keeps the address. For any other change,
     /// keepalived is stopped, and the caller starts a new one.
-    pub fn follow(&mut self, now: Instant, instance: Instance) -> Result<(), String> {
+    pub fn follow(&mut self, now: Instant, instance: Instance) -> io::Result<()> {
         let needs_reload = !self.is_current || instance != self.instance;
         if !self.instance.can_reload_as(&instance) {
             self.stop(now);
         } else if needs_reload && !self.is_stopping() {
-            configure(&self.dir, &instance).map_err(cannot_write)?;
+            configure(&self.dir, &instance).context(CANNOT_WRITE)?;
             self.child.signal(libc::SIGHUP);
             self.instance = instance;
             self.is_current = true;
@@ -196,9 +196,7 @@ fn passed(name: &str) -> String {
     format!("/proc/self/fd/{}/{name}", spawn::FIRST_PASSED)
 }
 
-fn cannot_write(error: io::Error) -> String {
-    format!("cannot write the files of keepalived: {}", describe(&error))
-}
+const CANNOT_WRITE: &str = "cannot write the files of keepalived";
 
 /// Summarises why keepalived has ended, from its last messages. Times and pids are left out, so that the node's report
 /// stays the same while keepalived keeps failing.

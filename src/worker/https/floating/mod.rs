@@ -34,7 +34,7 @@ use self::keepalived::Keepalived;
 use self::names::Names;
 use super::protocol::Plan;
 use crate::network::files;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::sys::{links, tree};
 use skep_base::types::NodeId;
@@ -249,8 +249,7 @@ impl Floating {
         let program = keepalived::program()?;
         // Nothing can be decided until the names of all entry nodes have been looked up.
         let Some(node_addresses) = self.names.resolve(now, &settings.entry_nodes) else { return Ok(()) };
-        let local_addresses = links::named_addresses()
-            .map_err(|error| failed(format!("cannot list the addresses: {}", describe(&error))))?;
+        let local_addresses = links::named_addresses().context("cannot list the addresses").map_err(failed)?;
         let mut instance =
             Instance::of(settings.ip.address, settings.node, &node_addresses, &local_addresses).map_err(failed)?;
 
@@ -300,8 +299,8 @@ fn log_state(state: &FloatingState) {
     }
 }
 
-const fn failed(detail: String) -> EntryFault {
-    EntryFault { cause: EntryCause::Failed, detail }
+fn failed(why: impl ToString) -> EntryFault {
+    EntryFault { cause: EntryCause::Failed, detail: why.to_string() }
 }
 
 const SETTINGS_FILE: &str = "settings";

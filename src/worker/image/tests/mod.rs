@@ -11,6 +11,7 @@ mod unpacking;
 mod volumes;
 
 use std::fs;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,7 +39,7 @@ struct Node {
 struct EmptyLayers(PathBuf, Arc<Mutex<Vec<LayerJob>>>);
 
 impl Layers for EmptyLayers {
-    fn run(&self, job: &LayerJob) -> Result<u64, String> {
+    fn run(&self, job: &LayerJob) -> io::Result<u64> {
         self.1.lock().unwrap().push(job.clone());
         let LayerJob::Unpack { blob, diff_id, lowers } = job else { return run_job(&self.0, job) };
         let id = chain_id(lowers.last(), diff_id);

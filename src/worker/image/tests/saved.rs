@@ -1,7 +1,7 @@
 //! The archives and layouts that `skep image push` reads.
 
 use std::fs::{self, File};
-use std::io::{Read as _, Seek as _, Write as _};
+use std::io::{self, Read as _, Seek as _, Write as _};
 
 use serde_json::{Value, json};
 
@@ -74,14 +74,14 @@ fn tar(files: &Files) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
-fn read(archive: &[u8]) -> Result<Vec<SavedImage>, String> {
+fn read(archive: &[u8]) -> io::Result<Vec<SavedImage>> {
     let mut file: File = tempfile::tempfile().unwrap();
     file.write_all(archive).and_then(|()| file.rewind()).unwrap();
     checked(Saved::archive(file, |_| {})?)
 }
 
 /// Each blob of the images must have the content of its digest.
-fn checked(mut saved: Saved) -> Result<Vec<SavedImage>, String> {
+fn checked(mut saved: Saved) -> io::Result<Vec<SavedImage>> {
     let images = saved.images()?;
     for blob in images.iter().flat_map(|image| &image.version.blobs) {
         let mut bytes = Vec::new();

@@ -1,15 +1,18 @@
 //! The privileged jobs, with ordinary and hostile archives.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
 use super::{MODIFIED, assert_fails, entry, file, is_privileged, pax};
+use crate::executor::access::Reply;
 use crate::image::{LayerJob, layer_dir, layout, run_job};
+use crate::image::{decode_error, encode_error};
 use skep_base::image::digest::{Digest, chain_id};
+use skep_base::image::error::{PullError, cannot};
 use skep_base::sys::files::entries;
 
 struct Stack {
@@ -24,11 +27,11 @@ impl Stack {
         is_privileged().then_some(Self { dir, layers: Vec::new() })
     }
 
-    fn add(&mut self, entries: &[Vec<u8>]) -> Result<PathBuf, String> {
+    fn add(&mut self, entries: &[Vec<u8>]) -> io::Result<PathBuf> {
         self.add_blob(&entries.concat(), Digest::of(&entries.concat()))
     }
 
-    fn add_blob(&mut self, bytes: &[u8], diff_id: Digest) -> Result<PathBuf, String> {
+    fn add_blob(&mut self, bytes: &[u8], diff_id: Digest) -> io::Result<PathBuf> {
         let dir = self.dir.path();
         let id = chain_id(self.layers.last(), &diff_id);
         let blob = Digest::of(bytes);
@@ -186,4 +189,18 @@ fn a_layer_that_is_being_unpacked_is_not_deleted() {
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
     run_job(dir.path(), &LayerJob::DeleteDiscarded).unwrap();
     assert_eq!((busy.exists(), stale.exists()), (true, false));
+}
+
+#[test]
+fn a_full_disk_is_still_known_after_the_reply_of_a_helper() {
+    let after_reply = |errno: rustix::io::Errno| {
+        let reply = Reply::<u64>::from(Err(encode_error(errno.into())));
+        cannot("unpack it")(decode_error(reply.into_result().unwrap_err()))
+    };
+    let full = PullError::OutOfSpace("cannot unpack it: No space left on device".to_owned());
+    assert_eq!(after_reply(rustix::io::Errno::NOSPC), full);
+    assert_eq!(
+        after_reply(rustix::io::Errno::ACCESS),
+        PullError::Local("cannot unpack it: Permission denied".to_owned())
+    );
 }

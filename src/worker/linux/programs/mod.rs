@@ -14,12 +14,12 @@ use rustix::process::{Pid, PidfdFlags};
 use skep_base::sys::child::find_program;
 
 /// Returns the standard output.
-pub fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
+pub fn run(program: &str, args: &[&str], input: &str) -> io::Result<String> {
     run_within(program, args, input, PATIENCE)
 }
 
 /// Kills the program after `patience`. Its input and output are files, so that neither side can block on a pipe.
-pub fn run_within(program: &str, args: &[&str], input: &str, patience: Duration) -> Result<String, String> {
+pub fn run_within(program: &str, args: &[&str], input: &str, patience: Duration) -> io::Result<String> {
     let file = || io::Result::Ok(File::from(rustix::fs::memfd_create("script", MemfdFlags::CLOEXEC)?));
     let read = |mut file: File| {
         let mut bytes = Vec::new();
@@ -33,12 +33,14 @@ pub fn run_within(program: &str, args: &[&str], input: &str, patience: Duration)
         stdin.rewind()?;
         let mut command = Command::new(find_program(program)?);
         command.args(args).env_clear().stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
-        io::Result::Ok(match wait(command.spawn()?, patience)?.success() {
-            true => Ok(read(stdout)?),
-            false => Err(explain(program, input, &read(stderr)?)),
-        })
+        let is_success = wait(command.spawn()?, patience)?.success();
+        io::Result::Ok((is_success, read(if is_success { stdout } else { stderr })?))
     };
-    run().map_err(|error| format!("cannot run `{program}`: {error}"))?
+    match run() {
+        Ok((true, output)) => Ok(output),
+        Ok((false, errors)) => Err(io::Error::other(explain(program, input, &errors))),
+        Err(error) => bail!("cannot run `{program}`: {error}"),
+    }
 }
 
 /// Before Linux 5.3 there is no descriptor to wait on, and so no deadline.
@@ -48,7 +50,7 @@ fn wait(mut child: Child, patience: Duration) -> io::Result<ExitStatus> {
         let poll = || rustix::event::poll(&mut [PollFd::new(&process, PollFlags::IN)], timeout.as_ref());
         if rustix::io::retry_on_intr(poll) == Ok(0) {
             child.kill().and_then(|()| child.wait())?;
-            return Err(io::Error::other(format!("it has not ended within {patience:?}")));
+            bail!("it has not ended within {patience:?}");
         }
     }
     child.wait()
@@ -83,7 +85,7 @@ mod tests {
     #[test]
     fn a_program_that_hangs_is_killed() {
         let run = |seconds, patience_ms| run_within("sleep", &[seconds], "", Duration::from_millis(patience_ms));
-        assert_eq!(run("600", 10).unwrap_err(), "cannot run `sleep`: it has not ended within 10ms");
-        assert_eq!(run("0", 600_000), Ok(String::new()));
+        assert_eq!(run("600", 10).unwrap_err().to_string(), "cannot run `sleep`: it has not ended within 10ms");
+        assert_eq!(run("0", 600_000).unwrap(), "");
     }
 }

@@ -102,12 +102,7 @@ impl Detached {
     }
 
     /// Starts the child, and returns its pid. On a kernel that cannot lend descriptors, it waits for the child's `exec`.
-    pub fn start(
-        self,
-        argv: &[String],
-        environment: &Environment,
-        setup: Setup,
-    ) -> Result<(i32, Option<Loan>), String> {
+    pub fn start(self, argv: &[String], environment: &Environment, setup: Setup) -> io::Result<(i32, Option<Loan>)> {
         match self.fork(&setup) {
             Ok(Some((pid, has_ended))) => Ok((pid, Some(Loan { detached: self, _setup: setup, has_ended }))),
             Ok(None) => Ok((super::start(argv, environment, setup, self.stdio.map(Stdio::from))?, None)),

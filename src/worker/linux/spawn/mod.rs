@@ -30,7 +30,7 @@ use super::cgroup::Cgroup;
 use super::mark::Mark;
 use super::pid_file::Slot;
 use super::user::Credentials;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::types::object::Ulimit;
 use skep_base::types::workload::process::{LAST_SIGNAL, check_ulimits};
 
@@ -78,10 +78,10 @@ impl Spawning {
         cgroup: &Cgroup,
         output: [OwnedFd; 2],
         trace: Option<Trace>,
-    ) -> Result<(Self, Option<Loan>), String> {
-        let program = argv.first().ok_or("the command is empty")?.clone();
+    ) -> io::Result<(Self, Option<Loan>)> {
+        let program = argv.first().context("the command is empty")?.clone();
         let setup = Setup::new(environment, cgroup, trace)?;
-        let failed = |error: io::Error| explain(&error, &program, environment);
+        let failed = |error| explain(&error, &program, environment);
         let (report, detached) = Detached::new(argv, environment, output, &setup.cgroup_files).map_err(failed)?;
         let (pid, loan) = detached.start(argv, environment, setup)?;
         let environment = Environment {
@@ -94,7 +94,7 @@ impl Spawning {
     }
 
     /// `None` while the child is on its way. An error is returned once, and the child then exits by itself.
-    pub fn outcome(&mut self) -> Option<Result<(), String>> {
+    pub fn outcome(&mut self) -> Option<io::Result<()>> {
         let mut number = [0; 4];
         if self.report.read(&mut number).ok()? == 0 {
             return Some(Ok(()));
@@ -117,7 +117,7 @@ pub fn spawn(
     cgroup: &Cgroup,
     output: [OwnedFd; 2],
     slot: Option<Slot>,
-) -> Result<i32, String> {
+) -> io::Result<i32> {
     let [stdout, stderr] = output.map(Stdio::from);
     start(argv, environment, Setup::new(environment, cgroup, slot.map(Trace::Slot))?, [Stdio::null(), stdout, stderr])
 }
@@ -128,7 +128,7 @@ pub fn spawn_attached(
     environment: &Environment,
     cgroup: &Cgroup,
     stdio: [OwnedFd; 3],
-) -> Result<i32, String> {
+) -> io::Result<i32> {
     let setup = Setup { has_terminal: rustix::termios::isatty(&stdio[0]), ..Setup::new(environment, cgroup, None)? };
     start(argv, environment, setup, stdio.map(Stdio::from))
 }
@@ -142,15 +142,14 @@ pub fn spawn_server(
     output: [OwnedFd; 2],
     passed: &[BorrowedFd<'_>],
     namespace: Option<BorrowedFd<'_>>,
-) -> Result<i32, String> {
-    let failed = |error: io::Error| format!("cannot pass a descriptor: {}", describe(&error));
+) -> io::Result<i32> {
+    let failed = "cannot pass a descriptor";
     // The copies lie above the numbers that they get, so that none is overwritten before its turn.
     let above = FIRST_PASSED + passed.len() as RawFd;
-    let copies =
-        passed.iter().map(|it| rustix::io::fcntl_dupfd_cloexec(it, above).map_err(|errno| failed(errno.into())));
+    let copies = passed.iter().map(|it| rustix::io::fcntl_dupfd_cloexec(it, above).context(failed));
     let setup = Setup {
         passed: copies.collect::<Result<_, _>>()?,
-        namespace: namespace.map(|it| it.try_clone_to_owned()).transpose().map_err(failed)?,
+        namespace: namespace.map(|it| it.try_clone_to_owned()).transpose().context(failed)?,
         ..Setup::new(environment, cgroup, None)?
     };
     let [stdout, stderr] = output.map(Stdio::from);
@@ -159,8 +158,8 @@ pub fn spawn_server(
 
 pub const FIRST_PASSED: RawFd = 3;
 
-fn start(argv: &[String], environment: &Environment, setup: Setup, stdio: [Stdio; 3]) -> Result<i32, String> {
-    let (program, args) = argv.split_first().ok_or("the command is empty")?;
+fn start(argv: &[String], environment: &Environment, setup: Setup, stdio: [Stdio; 3]) -> io::Result<i32> {
+    let (program, args) = argv.split_first().context("the command is empty")?;
     let [stdin, stdout, stderr] = stdio;
     let mut command = Command::new(program);
     command.args(args).env_clear().envs(&environment.variables).stdin(stdin).stdout(stdout).stderr(stderr);
@@ -294,7 +293,7 @@ struct Setup {
 const BIND: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
 
 impl Setup {
-    fn new(environment: &Environment, cgroup: &Cgroup, trace: Option<Trace>) -> Result<Self, String> {
+    fn new(environment: &Environment, cgroup: &Cgroup, trace: Option<Trace>) -> io::Result<Self> {
         let Credentials { uid, gid, groups } = &environment.credentials;
         let groups = groups.as_ref().map(|groups| groups.iter().copied().map(Gid::from_raw).collect());
         let mut limits = limits(&environment.ulimits)?;
@@ -306,13 +305,14 @@ impl Setup {
             passed: Vec::new(),
             namespace: None,
             trace,
-            cgroup_files: cgroup.open().map_err(|error| format!("cannot open the cgroup: {}", describe(&error)))?,
+            cgroup_files: cgroup.open().context("cannot open the cgroup")?,
             limits,
             oom_score_adj: environment.oom_score_adj.to_string(),
             needs_oom_score_adj: environment.oom_score_adj != 0,
             credentials: groups.map(|groups| (Uid::from_raw(*uid), Gid::from_raw(*gid), groups)),
             dir: CString::new(environment.dir.as_os_str().as_bytes())
-                .map_err(|_| "the working directory contains a NUL byte")?,
+                .ok()
+                .context("the working directory contains a NUL byte")?,
             no_new_privileges: environment.no_new_privileges,
             binds_low_port: environment.binds_low_port
                 && *uid != 0
@@ -395,8 +395,8 @@ impl Setup {
 }
 
 /// Every limit of a task: as its spec says, or else the default, as far as the shim's hard limit allows.
-fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
-    check_ulimits(ulimits)?;
+fn limits(ulimits: &[Ulimit]) -> io::Result<Vec<(Resource, Rlimit)>> {
+    check_ulimits(ulimits).map_err(io::Error::other)?;
     let limit = |(name, resource, default): (&str, Resource, Option<u64>)| {
         let limit = match ulimits.iter().rfind(|ulimit| ulimit.name == name) {
             // A negative number means no limit.
@@ -444,7 +444,7 @@ mod tests {
     }
 
     /// Returns the outcome and the output.
-    fn run(argv: &[&str], dir: &str) -> Result<String, String> {
+    fn run(argv: &[&str], dir: &str) -> io::Result<String> {
         let (mut reader, writer) = io::pipe().unwrap();
         let argv: Vec<_> = argv.iter().map(|word| (*word).to_owned()).collect();
         let environment = Environment { dir: dir.into(), ..Environment::default() };
@@ -492,7 +492,7 @@ mod tests {
             rustix::process::waitpid(rustix::process::Pid::from_raw(child.pid), rustix::process::WaitOptions::empty())
                 .unwrap();
             poll(&mut [PollFd::new(&child, PollFlags::IN)], None).unwrap();
-            assert_eq!(child.outcome(), Some(Ok(())));
+            child.outcome().unwrap().unwrap();
         }
     }
 
@@ -520,12 +520,17 @@ mod tests {
     #[test]
     fn arguments_arrive_as_they_are_and_a_nul_byte_is_refused() {
         assert_eq!(run(&["sh", "-c", "printf '<%s>' \"$@\"", "sh", "", "a b", "é"], "/").unwrap(), "<><a b><é>");
-        assert!(run(&["echo", "a\0b"], "/").unwrap_err().ends_with("contains a NUL byte"));
+        assert!(run(&["echo", "a\0b"], "/").unwrap_err().to_string().ends_with("contains a NUL byte"));
     }
 
     #[test]
     fn the_step_that_fails_is_named() {
-        assert!(run(&["no-such-program"], "/").unwrap_err().ends_with("command not found in PATH"));
-        assert!(run(&["true"], "/no/such/directory").unwrap_err().starts_with("cannot enter the working directory"));
+        assert!(run(&["no-such-program"], "/").unwrap_err().to_string().ends_with("command not found in PATH"));
+        assert!(
+            run(&["true"], "/no/such/directory")
+                .unwrap_err()
+                .to_string()
+                .starts_with("cannot enter the working directory")
+        );
     }
 }

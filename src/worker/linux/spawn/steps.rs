@@ -22,8 +22,10 @@ pub fn failed(step: Step) -> impl Fn(rustix::io::Errno) -> io::Error {
     move |errno| io::Error::from_raw_os_error(((step as i32) << STEP_SHIFT) | errno.raw_os_error())
 }
 
-pub fn explain(error: &io::Error, program: &str, environment: &Environment) -> String {
-    let Some(number) = error.raw_os_error() else { return format!("cannot run {program:?}: {error}") };
+pub fn explain(error: &io::Error, program: &str, environment: &Environment) -> io::Error {
+    let Some(number) = error.raw_os_error() else {
+        return io::Error::other(format!("cannot run {program:?}: {error}"));
+    };
     let cause = io::Error::from_raw_os_error(number & ((1 << STEP_SHIFT) - 1));
     let uid = environment.credentials.uid;
     let steps = [
@@ -36,14 +38,15 @@ pub fn explain(error: &io::Error, program: &str, environment: &Environment) -> S
         (Step::User, format!("change to uid {uid}")),
         (Step::Directory, format!("enter the working directory {:?} as uid {uid}", environment.dir)),
     ];
-    match (steps.iter().find(|(step, _)| *step as i32 == number >> STEP_SHIFT), cause.kind()) {
+    let why = match (steps.iter().find(|(step, _)| *step as i32 == number >> STEP_SHIFT), cause.kind()) {
         (Some((_, attempt)), _) => format!("cannot {attempt}: {}", describe(&cause)),
         (None, io::ErrorKind::NotFound) if !program.contains('/') => {
             format!("cannot run {program:?}: command not found in PATH")
         }
         (None, io::ErrorKind::PermissionDenied) => format!("cannot run {program:?} as uid {uid}: {}", describe(&cause)),
         (None, _) => format!("cannot run {program:?}: {}", describe(&cause)),
-    }
+    };
+    io::Error::other(why)
 }
 
 const STEP_SHIFT: u32 = 16;

@@ -95,7 +95,7 @@ impl Network {
             return;
         }
         let Some((inode, address)) = wanted else { return };
-        match in_namespace(namespace, || open(address).map_err(|error| error.to_string())) {
+        match in_namespace(namespace, || open(address)) {
             Ok(socket) => self.socket = Some((socket, (inode, address))),
             // The DNS server has the same trouble, and reports it.
             Err(error) => debug!("cannot listen for the notices of other nodes on {address}: {error}"),

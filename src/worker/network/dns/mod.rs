@@ -120,7 +120,9 @@ impl Dns {
             }
             // A standalone container has no other way to its names.
             let bound = if is_container && !zone.is_standalone(place) && self.is_full() {
-                Err("too many containers for the shim's open files; raise its hard limit (LimitNOFILE)".to_owned())
+                Err(io::Error::other(
+                    "too many containers for the shim's open files; raise its hard limit (LimitNOFILE)",
+                ))
             } else {
                 bind(place)
             };
@@ -129,7 +131,7 @@ impl Dns {
                     self.listeners.insert(place.clone(), Bound { listener, inode });
                     self.publish(&zone);
                 }
-                Err(error) => errors.push((place.clone(), error)),
+                Err(error) => errors.push((place.clone(), error.to_string())),
             }
         }
         // Such a task runs on, so no status has the error.
@@ -224,10 +226,9 @@ impl Listener {
     }
 
     /// The calling thread must be in the listener's namespace.
-    fn set_rules(&self) -> Result<(), String> {
-        let port = |address: io::Result<SocketAddr>| address.map(|it| it.port()).map_err(|error| error.to_string());
+    fn set_rules(&self) -> io::Result<()> {
         match self.place {
-            Place::Container { .. } => nft(&redirect(port(self.udp.local_addr())?, port(self.tcp.local_addr())?))?,
+            Place::Container { .. } => nft(&redirect(self.udp.local_addr()?.port(), self.tcp.local_addr()?.port()))?,
             Place::Overlay { address, .. } => {
                 nft(&rate_limit(address)).unwrap_or_else(|error| warn!("DNS queries have no rate limit: {error}"));
             }
@@ -236,9 +237,9 @@ impl Listener {
     }
 }
 
-fn bind(place: &Place) -> Result<Arc<Listener>, String> {
+fn bind(place: &Place) -> io::Result<Arc<Listener>> {
     let address = place.address();
-    let failed = |error: io::Error| format!("cannot serve DNS on {address}: {error}");
+    let failed = |error: io::Error| io::Error::other(format!("cannot serve DNS on {address}: {error}"));
     in_namespace(place.namespace(), || {
         let listener = Listener::bind(place.clone(), address).map_err(failed)?;
         listener.set_rules().map(|()| Arc::new(listener))

@@ -1,6 +1,7 @@
 //! Changes the MTU of running containers when that of their overlay changes.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
@@ -43,7 +44,7 @@ impl ContainerMtus {
 }
 
 /// Sets both ends of the link with that address. The other end is in `outer`, or on the host.
-fn set(namespace: &Path, address: Ipv4Addr, outer: Option<&Path>, mtu: u32) -> Result<(), String> {
+fn set(namespace: &Path, address: Ipv4Addr, outer: Option<&Path>, mtu: u32) -> io::Result<()> {
     let change = |link: &links::Link| ip(&format!("link set dev {} mtu {mtu}\n", link.ifname));
     let inner = in_namespace(namespace, || {
         let link = links::list()?.into_iter().find(|link| link.has_address(address.into()) && link.mtu != mtu);

@@ -38,8 +38,8 @@ impl Feed {
     pub fn send(
         &mut self,
         client: &NetworksClient,
-        send_whole: &dyn Fn(&NetworkState) -> Result<NetworkErrors, String>,
-    ) -> Result<NetworkErrors, String> {
+        send_whole: &dyn Fn(&NetworkState) -> io::Result<NetworkErrors>,
+    ) -> io::Result<NetworkErrors> {
         let changes = std::mem::take(&mut self.changes);
         let answer = match self.errors.take() {
             Some(errors) if changes.is_empty() => Some(errors),

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::files::StateFiles;
 use super::state::{NetworkErrors, NetworkState, TunnelState, TunnelStatus};
 use super::tunnel;
+use crate::executor::access::Reply;
 use skep_base::types::workload::difference::EndpointChange;
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::workload::tunnel::Report;
@@ -69,7 +70,7 @@ impl NetworksClient {
     }
 
     /// The MTU that an overlay will have, or what the node lacks to build it.
-    pub fn probe(&self, node: NodeId, overlay: &Overlay) -> io::Result<Result<u32, String>> {
+    pub fn probe(&self, node: NodeId, overlay: &Overlay) -> io::Result<Reply<u32>> {
         self.call(&Request::Probe { node, overlay: overlay.clone() })
     }
 
@@ -112,14 +113,14 @@ impl NetworksClient {
     }
 
     /// Fails unless the shim keeps a task from calling out. An older shim ignores that part of the state.
-    pub fn check_cut_off(&self, task: ObjectId) -> Result<(), String> {
+    pub fn check_cut_off(&self, task: ObjectId) -> io::Result<()> {
         let why = match self.call(&Request::IsCutOff(task)) {
             Ok(true) => return Ok(()),
             Ok(false) => "the shim has not loaded its rules".to_owned(),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "the node's shim is too old".to_owned(),
             Err(error) => format!("the shim does not answer: {error}"),
         };
-        Err(format!("cannot cut it off from the outside: {why}"))
+        bail!("cannot cut it off from the outside: {why}")
     }
 
     fn call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {

@@ -19,6 +19,7 @@ use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
 use super::watch::Watch;
 use super::{PATIENCE, Request, load, receive, send};
+use crate::executor::access::Reply;
 use crate::network::departures::Departures;
 use crate::network::dns::{Dns, Handover, Inherited, Place, Zone};
 use crate::network::files::{self, StateFiles};
@@ -282,7 +283,7 @@ impl Runner {
             Request::Probe { node, overlay } => {
                 let hosts = HostCache::default().resolve(std::slice::from_ref(&overlay), None).clone();
                 let checked = overlay::check_requirements("overlay networks need");
-                send(stream, &checked.and_then(|()| overlay::mtu(&overlay, node, &hosts)))
+                send(stream, &Reply::from(checked.and_then(|()| overlay::mtu(&overlay, node, &hosts))))
             }
             Request::Apply(state) => {
                 if state.node != self.state.node {

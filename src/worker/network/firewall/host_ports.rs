@@ -15,6 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::net::IpAddr;
 
 use super::rules::{self, CHECK};
@@ -74,7 +75,7 @@ pub fn script(node: NodeId, family: Family, ports: &BTreeSet<Binding>, delivery:
 }
 
 /// Lets the copies in, whose source has its route on another link. Each has passed the reverse path filter of that link.
-pub fn loosen_loopback() -> Result<(), String> {
+pub fn loosen_loopback() -> io::Result<()> {
     let mode = |link: &str| fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{link}/rp_filter")).unwrap_or_default();
     // The larger value counts, and 1 is strict (the kernel's ip-sysctl.rst).
     if mode("all").max(mode("lo")).trim() == "1" { set_sysctls(&[("ipv4/conf/lo/rp_filter", "2")]) } else { Ok(()) }

@@ -137,7 +137,7 @@ impl Runner {
         self.is_saved = self.is_saved || self.save().is_ok();
         self.guard_host_ports();
         self.resolve_names();
-        let error = self.guard_task_ports().and(self.guard_route_ports()).err();
+        let error = self.guard_task_ports().and(self.guard_route_ports()).err().map(|error| error.to_string());
         let before = std::mem::replace(&mut *lock(&self.shared.task_ports_error), error.clone());
         if error != before {
             match &error {
@@ -153,7 +153,7 @@ impl Runner {
         };
     }
 
-    fn guard_task_ports(&mut self) -> Result<(), String> {
+    fn guard_task_ports(&mut self) -> io::Result<()> {
         let node = self.state.node;
         if !self.state.guards_task_ports() {
             return self.load(rules::table(node), None);
@@ -161,13 +161,13 @@ impl Runner {
         if self.state.peers.is_none() {
             // An old list would shut out the nodes that join.
             self.load(rules::table(node), None)?;
-            return Err(NO_PEERS.to_owned());
+            bail!("{NO_PEERS}");
         }
         let script = rules::guard(node, &self.state.filtered_ports(), &self.admitted());
         self.load(rules::table(node), Some(script))
     }
 
-    fn guard_route_ports(&mut self) -> Result<(), String> {
+    fn guard_route_ports(&mut self) -> io::Result<()> {
         let mut own = BTreeSet::new();
         let mut others = BTreeSet::new();
         if self.state.guards_route_ports() {
@@ -201,20 +201,20 @@ impl Runner {
         }
         // A kernel that cannot translate IPv6 lets no engine do so either.
         let _ = self.load_host_ports(Family::Ipv6, Delivery::Relayed);
-        let error = result.err();
+        let error = result.err().map(|error| error.to_string());
         let before = std::mem::replace(&mut *lock(&self.shared.host_ports_error), error.clone());
         if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
             warn!("cannot put the ports of skep.firewall behind the host's firewall: {error}");
         }
     }
 
-    fn load_host_ports(&mut self, family: Family, delivery: Delivery) -> Result<(), String> {
+    fn load_host_ports(&mut self, family: Family, delivery: Delivery) -> io::Result<()> {
         let script = host_ports::script(self.state.node, family, &self.state.firewalled_ports(), delivery);
         self.load(host_ports::table(self.state.node, family), script)
     }
 
     /// Runs a table's script unless the table has those rules. Without a script it deletes the table.
-    fn load(&mut self, table: String, script: Option<String>) -> Result<(), String> {
+    fn load(&mut self, table: String, script: Option<String>) -> io::Result<()> {
         let loaded = self.scripts.remove(&table);
         let has_rules = has_chain(&table, rules::CHECK);
         let Some(script) = script else {

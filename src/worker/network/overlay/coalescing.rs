@@ -17,11 +17,11 @@ use skep_base::sys::error::describe;
 
 /// Disturbs no traffic. A failure, as before Linux 5.2, costs only speed.
 pub fn enable(names: &Names) {
-    let set = || set_flush_timeout(&names.vxlan()).map_err(|error| describe(&error));
+    let set = || set_flush_timeout(&names.vxlan());
     if find_program("wireguard-go").is_ok()
         && let Err(error) = in_namespace(&names.path(), set)
     {
-        info!("the device {} does not merge packets, so its overlay is slower: {error}", names.vxlan());
+        info!("the device {} does not merge packets, so its overlay is slower: {}", names.vxlan(), describe(&error));
     }
 }
 

@@ -24,6 +24,7 @@
 //! the node's id, so nodes that share a machine leave each other alone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
 
@@ -31,7 +32,7 @@ use rustix::thread::CapabilitySet;
 
 use crate::linux::net::{self, in_namespace, nft};
 use skep_base::sys::child::find_program;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::links::{self, Link};
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::{NodeId, ObjectId};
@@ -77,7 +78,7 @@ impl Kernel {
     pub fn apply(&mut self, overlays: &[Overlay], hosts: &Hosts, has_engine: bool) -> BTreeMap<ObjectId, String> {
         let errors = self
             .try_apply(overlays, hosts, has_engine)
-            .unwrap_or_else(|error| overlays.iter().map(|overlay| (overlay.id, error.clone())).collect());
+            .unwrap_or_else(|error| overlays.iter().map(|overlay| (overlay.id, error.to_string())).collect());
         if !errors.is_empty() {
             self.links = None;
         }
@@ -106,7 +107,7 @@ impl Kernel {
         let removal = plan::guard(self.node, std::iter::empty());
         self.guard.take_if(|loaded| *loaded != removal && !net::has_chain(&names::guard_table(self.node), "input"));
         let has_guard = || Ok(net::has_chain(plan::TUNNEL_TABLE, "input"));
-        self.tunnel_guard.take_if(|_| in_namespace(&names::tunnel_path(self.node), has_guard) != Ok(true));
+        self.tunnel_guard.take_if(|_| !in_namespace(&names::tunnel_path(self.node), has_guard).unwrap_or(false));
         self.applied.retain(|_, (_, sockets)| net::has_chain_through(&sockets.netfilter, "ip skep", "prerouting"));
         self.configure_namespaces();
     }
@@ -152,7 +153,7 @@ impl Kernel {
         overlays: &[Overlay],
         hosts: &Hosts,
         has_engine: bool,
-    ) -> Result<BTreeMap<ObjectId, String>, String> {
+    ) -> io::Result<BTreeMap<ObjectId, String>> {
         let has_new = overlays.iter().any(|overlay| !self.applied.contains_key(&overlay.id));
         let links = match self.links.take() {
             Some(known) if !has_new => known,
@@ -166,7 +167,7 @@ impl Kernel {
                     plan.has_engine = has_engine;
                     plans.insert(overlay.id, plan);
                 }
-                Err(error) => drop(errors.insert(overlay.id, error)),
+                Err(error) => drop(errors.insert(overlay.id, error.to_string())),
             }
         }
         let intact: BTreeSet<Names> =
@@ -204,7 +205,7 @@ impl Kernel {
             let connected = created.and_then(|()| sockets.map_or_else(open, Ok));
             match connected.and_then(|mut sockets| update(&plan, before.as_ref(), &mut sockets).map(|()| sockets)) {
                 Ok(sockets) => drop(self.applied.insert(id, (plan, sockets))),
-                Err(error) => drop(errors.insert(id, error)),
+                Err(error) => drop(errors.insert(id, error.to_string())),
             }
         }
         Ok(errors)
@@ -212,24 +213,24 @@ impl Kernel {
 }
 
 /// Says what this process lacks to build overlays or the tunnel. The error begins with `who_needs`.
-pub fn check_requirements(who_needs: &str) -> Result<(), String> {
+pub fn check_requirements(who_needs: &str) -> io::Result<()> {
     let needed = CapabilitySet::NET_ADMIN | CapabilitySet::SYS_ADMIN;
     if !rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(needed)) {
-        return Err(format!("{who_needs} root: the node's shim lacks CAP_NET_ADMIN or CAP_SYS_ADMIN"));
+        bail!("{who_needs} root: the node's shim lacks CAP_NET_ADMIN or CAP_SYS_ADMIN");
     }
     check_programs(who_needs)
 }
 
 /// The part of [`check_requirements`] that does not depend on the calling process.
-pub fn check_programs(who_needs: &str) -> Result<(), String> {
+pub fn check_programs(who_needs: &str) -> io::Result<()> {
     for (program, package) in [("ip", "iproute2"), ("bridge", "iproute2"), ("nft", "nftables")] {
-        find_program(program).map_err(|_| format!("{who_needs} `{program}`: install {package} on the node"))?;
+        find_program(program).ok().context(format!("{who_needs} `{program}`: install {package} on the node"))?;
     }
     Ok(())
 }
 
 /// The MTU of an overlay's containers on this node.
-pub fn mtu(overlay: &Overlay, node: NodeId, hosts: &Hosts) -> Result<u32, String> {
+pub fn mtu(overlay: &Overlay, node: NodeId, hosts: &Hosts) -> io::Result<u32> {
     Ok(OverlayPlan::new(overlay, node, hosts, &links::list()?)?.container_mtu)
 }
 
@@ -237,7 +238,7 @@ fn is_intact(plan: &OverlayPlan, links: &[Link]) -> bool {
     plan.is_built(links) && net::is_namespace(&plan.names.path())
 }
 
-fn create(plan: &OverlayPlan) -> Result<(), String> {
+fn create(plan: &OverlayPlan) -> io::Result<()> {
     let names = &plan.names;
     // A patch without its namespace: the namespace's name was deleted while something kept it open.
     net::attempt("ip", &format!("link delete dev {}\n", names.patch()));
@@ -252,7 +253,7 @@ fn create(plan: &OverlayPlan) -> Result<(), String> {
 }
 
 /// Gives the namespace the VXLAN device that it should have, in place of any other. Its containers keep their connections.
-fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
+fn connect(plan: &OverlayPlan, node: NodeId) -> io::Result<()> {
     let path = plan.names.path();
     let vxlan = plan.names.vxlan();
     let tunnel = names::tunnel_path(node);
@@ -269,10 +270,11 @@ fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
     }
     let create = || net::ip(&plan.vxlan_link());
     let created = if plan.is_encrypted { in_namespace(&tunnel, create) } else { create() };
-    created.map_err(|error| match plan.is_on_loopback() {
-        true => format!("nodes on the loopback cannot share a network, but those of `sudo skep local up` can: {error}"),
-        false => error,
-    })?;
+    if plan.is_on_loopback() {
+        created.context("nodes on the loopback cannot share a network, but those of `sudo skep local up` can")?;
+    } else {
+        created?;
+    }
     let label = if plan.is_encrypted { format!("link set dev {vxlan} alias {alias}\n") } else { String::new() };
     in_namespace(&path, || {
         nft(&plan.bridge_filter())?;
@@ -281,12 +283,12 @@ fn connect(plan: &OverlayPlan, node: NodeId) -> Result<(), String> {
 }
 
 /// `before` is the plan that the namespace is known to match.
-fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &mut Sockets) -> Result<(), String> {
+fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &mut Sockets) -> io::Result<()> {
     if before == Some(plan) {
         return Ok(());
     }
     let path = plan.names.path();
-    let run = |program: fn(&str) -> Result<(), String>, script: String| match script.is_empty() {
+    let run = |program: fn(&str) -> io::Result<()>, script: String| match script.is_empty() {
         true => Ok(()),
         false => in_namespace(&path, || program(&script)),
     };
@@ -297,7 +299,7 @@ fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &mut Socket
     sockets.learn(&plan.names, &plan.nodes_to_notify(before));
     if before.is_none_or(|before| before.backends != plan.backends) {
         balancer::load(&sockets.netfilter, &mut sockets.slots, &plan.backends)
-            .map_err(|error| format!("cannot load the virtual addresses into nftables: {}", describe(&error)))?;
+            .context("cannot load the virtual addresses into nftables")?;
     }
     if before.is_none() {
         run(nft, plan.bridge_filter() + &plan.balancer_hooks())?;
@@ -322,7 +324,7 @@ fn delete_flows(sockets: &Sockets, is_stale: &dyn Fn(conntrack::Flow) -> bool) {
     }
 }
 
-fn destroy(names: &Names) -> Result<(), String> {
+fn destroy(names: &Names) -> io::Result<()> {
     // The kernel frees a namespace later, or never if something holds it open. Its VXLAN id must be free at once. A
     // namespace that was only half built lacks some of these.
     let _ = in_namespace(&names.path(), || net::ip(&format!("link delete dev {}\n", names.vxlan())));

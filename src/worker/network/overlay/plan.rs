@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use rustc_hash::FxHashMap;
@@ -13,6 +14,7 @@ use super::balancer::{CHAIN, UNSERVED};
 use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
 use crate::linux::net::FLOOD_MAC;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::icmp::ECHO_TAG;
 use skep_base::sys::links::Link;
 use skep_base::types::workload::network::{EndpointState, Overlay, OverlayNode};
@@ -60,8 +62,8 @@ pub struct Contents {
 }
 
 impl OverlayPlan {
-    pub fn new(overlay: &Overlay, node: NodeId, hosts: &Hosts, links: &[Link]) -> Result<Self, String> {
-        let own = overlay.nodes.iter().find(|other| other.id == node).ok_or("this node has no address on it")?;
+    pub fn new(overlay: &Overlay, node: NodeId, hosts: &Hosts, links: &[Link]) -> io::Result<Self> {
+        let own = overlay.nodes.iter().find(|other| other.id == node).context("this node has no address on it")?;
         let advertised = hosts.get(&own.host).copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let uplink = links.iter().find(|link| link.has_address(advertised) && !advertised.is_loopback());
         let overhead = if advertised.is_ipv4() { IPV4_OVERHEAD_BYTES } else { IPV6_OVERHEAD_BYTES };

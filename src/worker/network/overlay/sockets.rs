@@ -13,7 +13,7 @@ use super::balancer::Slots;
 use super::names::Names;
 use super::plan::{BRIDGE, mac_bytes};
 use crate::linux::net::in_namespace;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::netlink::{Netlink, encode};
 
 #[derive(Debug)]
@@ -25,10 +25,11 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    pub fn open(names: &Names) -> Result<Self, String> {
-        let open = || Ok(Self { route: Netlink::route()?, netfilter: Netlink::netfilter()?, slots: Slots::default() });
-        let failed = |error: io::Error| format!("cannot open a netlink socket: {}", describe(&error));
-        in_namespace(&names.path(), || open().map_err(failed))
+    pub fn open(names: &Names) -> io::Result<Self> {
+        let open = || {
+            io::Result::Ok(Self { route: Netlink::route()?, netfilter: Netlink::netfilter()?, slots: Slots::default() })
+        };
+        in_namespace(&names.path(), || open().context("cannot open a netlink socket"))
     }
 
     /// Deletes what the namespace, and with `has_engine` the engine's bridge, have learnt about these addresses.

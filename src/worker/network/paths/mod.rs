@@ -10,6 +10,7 @@
 //! Invariant: a packet goes only to a node of the swarm, or to a namespace that was made for it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -99,8 +100,10 @@ pub fn test(swarm: &Swarm) -> Paths {
         if has_echoed { node.ip.and_then(ipv4) } else { None }
     };
     let has_way_out = swarm.state.sandboxes.values().any(|sandbox| sandbox.gateway.is_some());
-    let forwarding = has_way_out
-        .then(|| test_forwarding(&swarm.state, nodes.iter().find_map(answers)).unwrap_or_else(Forwarding::Untested));
+    let forwarding = has_way_out.then(|| {
+        test_forwarding(&swarm.state, nodes.iter().find_map(answers))
+            .unwrap_or_else(|error| Forwarding::Untested(error.to_string()))
+    });
     Paths { nodes, untested: hosts.len().saturating_sub(MAX_NODES), forwarding }
 }
 
@@ -142,7 +145,7 @@ fn test_overlay(state: &NetworkState, overlay: &Overlay, host: &str) -> Option<(
 }
 
 /// The packets come from a namespace of their own, because a container may have a firewall or a VPN.
-fn test_forwarding(state: &NetworkState, peer: Option<Ipv4Addr>) -> Result<Forwarding, String> {
+fn test_forwarding(state: &NetworkState, peer: Option<Ipv4Addr>) -> io::Result<Forwarding> {
     let mut cut_off = trial::cut_off(state)?;
     if !cut_off.is_empty() {
         // The link of a task that starts or ends is incomplete for a moment.

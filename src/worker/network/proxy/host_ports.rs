@@ -68,12 +68,12 @@ impl HostPorts {
     }
 
     /// Opens those of a container's ports that need a socket and have none.
-    pub fn open(&mut self, task: ObjectId, container: Ipv4Addr, bindings: &[Binding]) -> Result<(), String> {
+    pub fn open(&mut self, task: ObjectId, container: Ipv4Addr, bindings: &[Binding]) -> io::Result<()> {
         for binding in bindings.iter().filter(|it| it.is_public && it.protocol != Protocol::Sctp) {
             if !self.sockets.contains_key(&(task, *binding)) {
                 let socket = self.bind(binding).map_err(|error| {
                     let why = listener::explain(&error, binding.protocol, address(binding));
-                    format!("cannot publish port {}: {why}", name((binding.protocol, binding.port)))
+                    io::Error::other(format!("cannot publish port {}: {why}", name((binding.protocol, binding.port))))
                 })?;
                 self.sockets.insert((task, *binding), (Arc::new(socket), container));
                 self.send_table();

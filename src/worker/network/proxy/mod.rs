@@ -416,8 +416,7 @@ impl Proxy {
 
     fn bind(&mut self, port: Port, ip: IpAddr) -> io::Result<()> {
         if let Entry::Vacant(entry) = self.sockets.entry((port, ip)) {
-            let claim =
-                self.settings.budget.descriptors.claim(1).ok_or_else(|| io::Error::other(budget::exhausted()))?;
+            let claim = self.settings.budget.descriptors.claim(1).ok_or_else(budget::exhausted)?;
             entry.insert(Arc::new(listener::bind(port.0, (ip, port.1).into())?));
             self.claims.push(claim);
         }

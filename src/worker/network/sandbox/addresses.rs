@@ -1,15 +1,17 @@
 //! Chooses the address of a container on its link to the host. No I/O.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
+use skep_base::sys::error::Context as _;
 
 /// A free address in the subnet that the node's `used` addresses are in, or else in one that overlaps nothing `foreign`.
 ///
 /// The choice follows `random`, because a removed container holds its address until the kernel has freed its namespace,
 /// and because several nodes may share a machine.
-pub fn choose(used: &BTreeSet<Ipv4Addr>, foreign: &[Ipv4Net], random: u64) -> Result<Ipv4Addr, String> {
+pub fn choose(used: &BTreeSet<Ipv4Addr>, foreign: &[Ipv4Net], random: u64) -> io::Result<Ipv4Addr> {
     // Routes to single addresses are those to containers, and do not take the subnet.
     let is_free = |subnet: &Ipv4Net| {
         foreign.iter().all(|other| {
@@ -17,11 +19,11 @@ pub fn choose(used: &BTreeSet<Ipv4Addr>, foreign: &[Ipv4Net], random: u64) -> Re
         })
     };
     let mut subnets = used.first().into_iter().chain(&SUBNETS).map(|address| subnet_of(*address));
-    let subnet = subnets.find(is_free).ok_or("every subnet for containers overlaps a network of the node")?;
+    let subnet = subnets.find(is_free).context("every subnet for containers overlaps a network of the node")?;
     let hosts = subnet.hosts().skip(1);
     let skipped = (random % 4096) as usize;
     let is_unused = |address: &Ipv4Addr| !used.contains(address) && !foreign.contains(&Ipv4Net::from(*address));
-    hosts.clone().skip(skipped).chain(hosts).find(is_unused).ok_or_else(|| format!("the subnet {subnet} is full"))
+    hosts.clone().skip(skipped).chain(hosts).find(is_unused).context(format!("the subnet {subnet} is full"))
 }
 
 /// The host's address on the link to the container with this address.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl Host {
         &mut self,
         node: NodeId,
         sandboxes: impl Iterator<Item = &'a Sandbox>,
-    ) -> Result<BTreeSet<String>, String> {
+    ) -> io::Result<BTreeSet<String>> {
         let table = table_name(node);
         let is_routing = is_routing();
         if !std::mem::replace(&mut self.is_checked, true) {
@@ -126,7 +127,7 @@ impl Host {
     }
 
     /// Turns `ip_forward` off again, unless a new link suggests that another program needs it by now.
-    pub fn remove(&mut self, node: NodeId) -> Result<(), String> {
+    pub fn remove(&mut self, node: NodeId) -> io::Result<()> {
         self.ports = None;
         self.is_checked = false;
         self.passage = Passage::Unknown;
@@ -149,7 +150,7 @@ impl Host {
         serde_json::from_slice::<Forwarding>(&fs::read(&self.file).ok()?).ok().filter(|it| it.boot_id == boot_id())
     }
 
-    fn save_links(&self) -> Result<(), String> {
+    fn save_links(&self) -> io::Result<()> {
         let mut forwarding = Forwarding { boot_id: boot_id(), ..Forwarding::default() };
         for link in
             links::list()?.into_iter().filter(|it| !it.ifname.starts_with("skg") && !it.ifname.contains(['"', '*']))
@@ -158,7 +159,7 @@ impl Host {
             forwarding.links.push(link.ifname);
         }
         let save = || fs::write(&self.file, serde_json::to_vec(&forwarding)?);
-        save().map_err(|error| format!("cannot note the links of the host: {error}"))
+        save().map_err(|error| io::Error::other(format!("cannot note the links of the host: {error}")))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::linux::net::{self, NAMESPACE_DIR, in_namespace};
 use crate::network::overlay::names::{Names, gateway_prefix, node_tag, tag};
 use crate::network::overlay::{BRIDGE, mac};
 use crate::network::routes::{routes, routing_table};
-use skep_base::sys::error::describe;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::links::{self, Link};
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::{NodeId, ObjectId};
@@ -135,7 +135,7 @@ pub struct HostEnds {
 }
 
 impl HostEnds {
-    pub fn read() -> Result<Self, String> {
+    pub fn read() -> io::Result<Self> {
         let links = links::list()?.into_iter().map(|link| (link.ifname.clone(), link)).collect();
         Ok(Self { links, routes: routes(&routing_table()).map(|(link, to)| (link.to_owned(), to)).collect() })
     }
@@ -162,7 +162,7 @@ pub fn host_end(node: NodeId, address: Ipv4Addr) -> String {
 /// Creates what is missing or incomplete in the namespace `name`, and repairs the host's end.
 ///
 /// The links are created in their order, which is the order that a program in the container finds their addresses in.
-pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
+pub fn build(name: &str, links: &[Veth]) -> io::Result<()> {
     let path = Path::new(NAMESPACE_DIR).join(name);
     let mut missing = links.to_vec();
     if net::is_namespace(&path) {
@@ -176,28 +176,28 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
             Ok(())
         })?;
     } else {
-        add_namespace(&path).map_err(|error| format!("cannot create the namespace {name}: {}", describe(&error)))?;
+        add_namespace(&path).context(format!("cannot create the namespace {name}"))?;
     }
     for link in links {
         let is_missing = missing.contains(link);
         match &link.peer {
             Peer::Overlay { namespace, .. } if is_missing => in_namespace(namespace, || {
                 let port = format!("v{}", tag(name));
-                link.create(&port, &path).map_err(cannot("create", &link.name))?;
+                link.create(&port, &path).context(cannot("create", &link.name))?;
                 let attach = || Requests::open()?.set_up(index_of(&port)?, Some(index_of(BRIDGE)?));
-                attach().map_err(cannot("set up", &port))
+                attach().context(cannot("set up", &port))
             })?,
             Peer::Overlay { .. } => {}
             Peer::Host { name, is_filtered } => {
                 if is_missing {
-                    link.create(name, &path).map_err(cannot("create", name))?;
+                    link.create(name, &path).context(cannot("create", name))?;
                 }
                 net::set_sysctls(&[(&format!("ipv6/conf/{name}/disable_ipv6"), "1")])?;
                 // On a link that is up, a new queueing discipline waits for an RCU grace period (`qdisc_graft` in Linux).
                 if *is_filtered {
                     attach_filters(name, link.address)?;
                 }
-                link.set_up_host_end(name).map_err(cannot("set up", name))?;
+                link.set_up_host_end(name).context(cannot("set up", name))?;
                 for setting in HOST_END_SETTINGS {
                     net::set_sysctls(&[(&format!("ipv4/conf/{name}/{setting}"), "1")])?;
                 }
@@ -205,7 +205,7 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
         }
     }
     in_namespace(&path, || {
-        Requests::open().and_then(|it| it.set_up(index_of("lo")?, None)).map_err(cannot("set up", "lo"))?;
+        Requests::open().and_then(|it| it.set_up(index_of("lo")?, None)).context(cannot("set up", "lo"))?;
         missing.iter().try_for_each(|link| {
             let name = &link.name;
             // `arp_notify` tells the neighbours on an overlay that the address has a new holder.
@@ -213,7 +213,7 @@ pub fn build(name: &str, links: &[Veth]) -> Result<(), String> {
                 (&format!("ipv6/conf/{name}/disable_ipv6"), "1"),
                 (&format!("ipv4/conf/{name}/arp_notify"), "1"),
             ])?;
-            link.set_up_inner_end().map_err(cannot("set up", name))
+            link.set_up_inner_end().context(cannot("set up", name))
         })
     })
 }
@@ -223,12 +223,12 @@ pub fn delete(name: &str) -> io::Result<()> {
     Requests::open()?.delete(index_of(name)?)
 }
 
-fn cannot(verb: &str, link: &str) -> impl Fn(io::Error) -> String {
-    move |error| format!("cannot {verb} the link {link}: {}", describe(&error))
+fn cannot(verb: &str, link: &str) -> String {
+    format!("cannot {verb} the link {link}")
 }
 
 /// A kernel without filters still runs containers, which only the table isolates then.
-fn attach_filters(name: &str, container: Ipv4Addr) -> Result<(), String> {
+fn attach_filters(name: &str, container: Ipv4Addr) -> io::Result<()> {
     match index_of(name).and_then(|link| filters::attach(link, container)) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::Unsupported) => {
             if !LACKS_FILTERS.swap(true, Ordering::Relaxed) {
@@ -238,7 +238,7 @@ fn attach_filters(name: &str, container: Ipv4Addr) -> Result<(), String> {
             }
             Ok(())
         }
-        result => result.map_err(cannot("filter", name)),
+        result => result.context(cannot("filter", name)),
     }
 }
 
@@ -254,7 +254,7 @@ pub fn destroy(node: NodeId, task: ObjectId, links: &[Veth]) {
     };
     if !names.is_empty() {
         // The mount may be gone.
-        let _ = in_namespace(&path, || flush().map_err(|error: io::Error| describe(&error)));
+        let _ = in_namespace(&path, flush);
     }
     let _ = rustix::mount::unmount(&path, rustix::mount::UnmountFlags::DETACH);
     if let Err(error) = std::fs::remove_file(&path) {

@@ -13,6 +13,7 @@
 //! exist before the first link does. Without those rules, the `filters` of a link keep its container isolated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -105,7 +106,7 @@ impl Sandboxes {
         }
         for (task, sandbox) in wanted {
             let opened = sandbox.gateway.map(|address| lock(&self.ports).open(*task, address, &sandbox.ports));
-            errors.extend(opened.and_then(Result::err).map(|error| (*task, error)));
+            errors.extend(opened.and_then(Result::err).map(|error| (*task, error.to_string())));
         }
         // A port that another program has must not be translated.
         let usable: Vec<_> = wanted.iter().filter(|(task, _)| !errors.contains_key(*task)).collect();
@@ -114,20 +115,17 @@ impl Sandboxes {
             false => self.host.apply(state.node, usable.iter().map(|(_, sandbox)| *sandbox)),
         };
         for (task, sandbox) in usable {
-            let built = host.as_ref().map_err(String::clone).and_then(|_| self.build(state, *task, sandbox, kernel));
-            errors.extend(built.err().map(|error| (*task, error)));
+            if let Err(error) = &host {
+                errors.insert(*task, error.to_string());
+            } else if let Err(error) = self.build(state, *task, sandbox, kernel) {
+                errors.insert(*task, error.to_string());
+            }
         }
         self.move_udp_flows(state, &host.unwrap_or_default());
         errors
     }
 
-    fn build(
-        &mut self,
-        state: &NetworkState,
-        task: ObjectId,
-        sandbox: &Sandbox,
-        kernel: &Kernel,
-    ) -> Result<(), String> {
+    fn build(&mut self, state: &NetworkState, task: ObjectId, sandbox: &Sandbox, kernel: &Kernel) -> io::Result<()> {
         let mut links = Vec::new();
         // An overlay that has failed has an error of its own, and one that is gone belongs to a task that is stopping.
         for (index, (network, address)) in sandbox.overlays.iter().enumerate() {

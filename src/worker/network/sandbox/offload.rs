@@ -5,6 +5,7 @@
 //! Both rules are in one table, so a flush never leaves just the first. A host without flowtables gets no table.
 
 use std::collections::BTreeSet;
+use std::io;
 
 use serde_json::Value;
 
@@ -15,7 +16,7 @@ use crate::network::overlay::names::node_tag;
 use skep_base::types::NodeId;
 
 /// Changes nothing if the table is right, because each change of the host's rules leads here again.
-pub fn set(node: NodeId, is_wanted: bool) -> Result<(), String> {
+pub fn set(node: NodeId, is_wanted: bool) -> io::Result<()> {
     let table = format!("inet skep-{}-offload", node_tag(node));
     let links = if is_wanted { flowtable_links() } else { BTreeSet::new() };
     let is_marked = |link: &String| has_chain(&table, &format!("mark-{link}"));

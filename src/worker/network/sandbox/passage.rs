@@ -14,6 +14,7 @@
 //! passage is therefore opened again after each change of the host's rules, as Docker and Podman do after a reload.
 
 use std::fmt;
+use std::io;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -52,11 +53,11 @@ impl fmt::Display for ClosedChain {
 }
 
 /// Opens the passage where it is closed. Each firewall is tried, also after another has failed.
-pub fn open(node: NodeId) -> Result<(), String> {
+pub fn open(node: NodeId) -> io::Result<()> {
     set_iptables(node, true).and(set_firewalld(node, true)).and(offload::set(node, true))
 }
 
-pub fn close(node: NodeId) -> Result<(), String> {
+pub fn close(node: NodeId) -> io::Result<()> {
     set_iptables(node, false).and(set_firewalld(node, false)).and(offload::set(node, false))
 }
 
@@ -82,7 +83,7 @@ pub fn dropping_chains() -> Vec<ClosedChain> {
 }
 
 /// The rules stay while the policy accepts, as it does for a moment during `ufw reload`.
-fn set_iptables(node: NodeId, is_wanted: bool) -> Result<(), String> {
+fn set_iptables(node: NodeId, is_wanted: bool) -> io::Result<()> {
     let iptables = |words: &str| {
         programs::run("iptables", &["-w", "2"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), "")
     };
@@ -103,7 +104,7 @@ fn iptables_changes(prefix: &str, chain: &str, is_wanted: bool) -> Vec<String> {
     ["-i", "-o"].into_iter().filter_map(change).collect()
 }
 
-fn set_firewalld(node: NodeId, is_wanted: bool) -> Result<(), String> {
+fn set_firewalld(node: NodeId, is_wanted: bool) -> io::Result<()> {
     let prefix = gateway_prefix(node);
     if !needs_firewalld_change(&prefix, &firewalld_rules(), is_wanted) {
         return Ok(());

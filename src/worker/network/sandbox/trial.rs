@@ -1,6 +1,7 @@
 //! A network namespace that is linked to the host as a container is, and lives only for a test of the host's forwarding.
 
 use std::fs::{self, File};
+use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -24,16 +25,16 @@ pub struct Trial {
 
 impl Trial {
     /// Firewalls take it for a container of the node.
-    pub fn container(state: &NetworkState) -> Result<Self, String> {
+    pub fn container(state: &NetworkState) -> io::Result<Self> {
         Self::create(state, |address| host_end(state.node, address))
     }
 
     /// Firewalls take it for another machine.
-    pub fn outside(state: &NetworkState) -> Result<Self, String> {
+    pub fn outside(state: &NetworkState) -> io::Result<Self> {
         Self::create(state, |address| format!("{PATCH_PREFIX}trial{:04x}", address.to_bits() as u16))
     }
 
-    fn create(state: &NetworkState, name_of: impl Fn(Ipv4Addr) -> String) -> Result<Self, String> {
+    fn create(state: &NetworkState, name_of: impl Fn(Ipv4Addr) -> String) -> io::Result<Self> {
         let used = state.sandboxes.values().filter_map(|sandbox| sandbox.gateway).collect();
         let address = addresses::choose(&used, &routes::destinations(&routes::routing_table()), OsEntropy.next_u64())?;
         let name = format!("skep-trial-{address}");
@@ -44,10 +45,14 @@ impl Trial {
         // A build that has failed may have left neither.
         let _ = (rustix::mount::unmount(&path, rustix::mount::UnmountFlags::DETACH), fs::remove_file(&path));
         built?;
-        Ok(Self { address, namespace: namespace.map_err(|error| format!("cannot open {name}: {error}"))?, host_end })
+        Ok(Self {
+            address,
+            namespace: namespace.map_err(|error| io::Error::other(format!("cannot open {name}: {error}")))?,
+            host_end,
+        })
     }
 
-    pub fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         in_namespace(&PathBuf::from(format!("/proc/self/fd/{}", self.namespace.as_raw_fd())), work)
     }
 }
@@ -60,7 +65,7 @@ impl Drop for Trial {
 }
 
 /// The tasks whose link on the host is down, or lacks its address, its route or a setting.
-pub fn cut_off(state: &NetworkState) -> Result<Vec<ObjectId>, String> {
+pub fn cut_off(state: &NetworkState) -> io::Result<Vec<ObjectId>> {
     let host = HostEnds::read()?;
     let linked = state.sandboxes.iter().filter_map(|(task, sandbox)| Some((*task, sandbox.gateway?)));
     Ok(linked.filter(|(_, it)| !host.is_intact(&host_end(state.node, *it), *it)).map(|(task, _)| task).collect())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -18,7 +19,7 @@ use crate::network::overlay::Hosts;
 use crate::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namespace, tunnel_path};
 use crate::network::state::TunnelState;
 use skep_base::sys::child::find_program;
-use skep_base::sys::error::describe;
+use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::links::{self, Link};
 use skep_base::sys::time::monotonic;
 use skep_base::types::NodeId;
@@ -39,15 +40,15 @@ pub struct Device {
 }
 
 impl Namespace {
-    pub fn open(node: NodeId) -> Result<Self, String> {
+    pub fn open(node: NodeId) -> io::Result<Self> {
         let mut file = File::open(tunnel_path(node)).ok();
         if !net::is_namespace(&tunnel_path(node)) {
             file = None;
         }
-        file.map(|file| Self { node, file }).ok_or_else(|| "the tunnel's namespace has vanished".to_owned())
+        file.map(|file| Self { node, file }).context("the tunnel's namespace has vanished")
     }
 
-    pub fn create(node: NodeId) -> Result<Self, String> {
+    pub fn create(node: NodeId) -> io::Result<Self> {
         // A killed `ip` may have left an empty file.
         let _ = fs::remove_file(tunnel_path(node));
         ip(&format!("netns add {}\n", tunnel_namespace(node)))?;
@@ -59,7 +60,7 @@ impl Namespace {
         self.file.metadata().map(id).ok() == fs::metadata(tunnel_path(self.node)).map(id).ok()
     }
 
-    pub fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         in_namespace(&PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd())), work)
     }
 
@@ -101,7 +102,7 @@ impl Device {
         state: &TunnelState,
         hosts: &Hosts,
         lost: &BTreeMap<NodeId, Loss>,
-    ) -> Result<(), String> {
+    ) -> io::Result<()> {
         self.applied = None;
         let name = tunnel_device(state.node);
         let port = state.own.end.port;
@@ -125,7 +126,9 @@ impl Device {
                 run("wg", &words.collect::<Vec<_>>(), "").map(drop)
             })
         })?;
-        peers::clash(state).map_or(Ok(()), Err)?;
+        if let Some(clash) = peers::clash(state) {
+            bail!("{clash}");
+        }
         self.applied = Some((state.clone(), hosts.clone()));
         Ok(())
     }
@@ -140,7 +143,7 @@ pub fn is_own_process(pid: i32) -> bool {
 }
 
 /// The device is created on the host, so that its UDP socket stays there.
-fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
+fn create(namespace: &Namespace, state: &TunnelState) -> io::Result<()> {
     let name = tunnel_device(state.node);
     let port = state.own.end.port;
     let mtu = state.mtu;
@@ -149,11 +152,16 @@ fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
     net::attempt("ip", &format!("link delete dev {name}\n"));
     // `wireguard-go` would not say so.
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(|error| {
-        format!("cannot listen on {port}/udp: {}; `skep run --tunnel-port` sets another port", describe(&error))
+        io::Error::other(format!(
+            "cannot listen on {port}/udp: {}; `skep run --tunnel-port` sets another port",
+            describe(&error)
+        ))
     })?;
     if ip(&format!("link add name {name} type wireguard\n")).is_err() {
-        find_program(PROGRAM).map_err(|_| NO_WIREGUARD.to_owned())?;
-        run(PROGRAM, &[&name], "").map_err(|_| format!("`{PROGRAM}` cannot create a device; it needs /dev/net/tun"))?;
+        find_program(PROGRAM).ok().context(NO_WIREGUARD)?;
+        run(PROGRAM, &[&name], "")
+            .ok()
+            .context(format!("`{PROGRAM}` cannot create a device; it needs /dev/net/tun"))?;
         // It answers once it has looked the device up by its name, which it can only do on the host.
         run("wg", &["show", &name, "listen-port"], "")?;
     }
@@ -161,7 +169,7 @@ fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
 }
 
 /// In the namespace. Each line leaves a link that is right as it is.
-fn configure_link(state: &TunnelState) -> Result<(), String> {
+fn configure_link(state: &TunnelState) -> io::Result<()> {
     let name = tunnel_device(state.node);
     let own = address(state.node);
     let mtu = state.mtu;

@@ -1,6 +1,7 @@
 //! The node's key pair. `wg` makes it.
 
 use std::fmt;
+use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ impl Key {
         self.is_unsaved = self.is_unsaved && !super::save(path, self);
     }
 
-    pub fn generate(generation: u64) -> Result<Self, String> {
+    pub fn generate(generation: u64) -> io::Result<Self> {
         let private = run("wg", &["genkey"], "")?.trim().to_owned();
         let key =
             Self { generation, public: run("wg", &["pubkey"], &private)?.trim().to_owned(), private, is_unsaved: true };

@@ -18,6 +18,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -153,7 +154,7 @@ impl Tunnel {
         if (now >= self.check_at || has_news)
             && let Some(state) = self.state.clone()
         {
-            let error = self.apply(&state, hosts, has_news).err();
+            let error = self.apply(&state, hosts, has_news).err().map(|error| error.to_string());
             if error != self.error
                 && let Some(error) = error.as_ref()
             {
@@ -211,7 +212,7 @@ impl Tunnel {
         }
     }
 
-    fn apply(&mut self, state: &TunnelState, hosts: &Hosts, has_news: bool) -> Result<(), String> {
+    fn apply(&mut self, state: &TunnelState, hosts: &Hosts, has_news: bool) -> io::Result<()> {
         // First, so that the next shim knows of everything that this one builds.
         self.is_saved = self.is_saved || save(&self.files.tunnel(), state);
         if !self.is_capable {
@@ -226,7 +227,10 @@ impl Tunnel {
         }
         self.link_mtu = link_mtu(state, hosts)?;
         let Some((namespace, key)) = self.namespace.as_ref().zip(self.key.as_ref()) else {
-            return if state.is_used { Err("cannot create a network namespace".to_owned()) } else { Ok(()) };
+            if state.is_used {
+                bail!("cannot create a network namespace");
+            }
+            return Ok(());
         };
         if !has_news && self.error.is_none() && self.device.matches(namespace, state, hosts) {
             return Ok(());
@@ -251,7 +255,7 @@ pub fn saved_report(files: &StateFiles) -> Report {
 }
 
 /// That of the link with the node's address, or else the least of the default routes, as behind NAT.
-fn link_mtu(state: &TunnelState, hosts: &Hosts) -> Result<u32, String> {
+fn link_mtu(state: &TunnelState, hosts: &Hosts) -> io::Result<u32> {
     let links = links::list()?;
     let table = routing_table();
     let own = hosts.get(&state.own.host).and_then(|address| links.iter().find(|link| link.has_address(*address)));

@@ -2,7 +2,7 @@
 //! reports no failure.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ struct Health {
 
 impl Probes {
     /// Asks new peers at once.
-    pub fn set(&mut self, namespace: &Namespace, nodes: impl Iterator<Item = NodeId>, mtu: u32) -> Result<(), String> {
+    pub fn set(&mut self, namespace: &Namespace, nodes: impl Iterator<Item = NodeId>, mtu: u32) -> io::Result<()> {
         if self.socket.is_none() {
             self.socket = Some(namespace.enter(icmp::open)?);
         }

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::contents::{self, Contents, is_id};
 use super::faults;
+use super::faults::Remark;
 use super::program::Restic;
 use super::run::{self, Activity, Call, Ended, Kind, cannot_run};
 use super::{render, scratch};
@@ -76,14 +77,11 @@ impl Repository<'_> {
     pub fn contents(&self) -> Result<Contents, Fault> {
         let call = Call { arguments: words(&["snapshots", "--json", "--no-lock"]), ..Call::default() };
         let ended = self.succeed(&call, &mut |_| {})?;
-        // The exit code is not enough, so check the messages. restic skips a snapshot that it cannot load, and still
-        // exits with 0. Version 0.14 exits with 0 even if it cannot list any snapshot (restic's `cmd/restic/find.go`).
-        if ended.errors.contains("could not load snapshots") {
+        if Remark::NoSnapshotListed.is_in(&ended.errors) {
             return Err(self.fault(&ended));
         }
-        let reports_skip = |line: &str| line.starts_with("Ignoring") || line.contains("could not load snapshot");
         let mut contents = Contents::parse(&ended.output).ok_or_else(unreadable)?;
-        if ended.errors.lines().any(reports_skip) {
+        if Remark::SnapshotSkipped.is_in(&ended.errors) {
             contents.read_fault = Some(self.fault(&ended));
         }
         Ok(contents)
@@ -169,7 +167,7 @@ impl Repository<'_> {
 
         let ended =
             self.run(&Call { arguments: words(&["init"]), kind: Kind::Creating, ..Call::default() }, &mut |_| {})?;
-        let exists = ["already initialized", "already exists"].iter().any(|phrase| ended.errors.contains(phrase));
+        let exists = Remark::AlreadyInitialized.is_in(&ended.errors);
         if ended.code == Some(0) || exists { Ok(()) } else { Err(self.fault(&ended)) }
     }
 
@@ -264,7 +262,7 @@ impl Repository<'_> {
         let ended = self.read(Call { arguments, ..Call::default() }, &mut report)?;
         // This test is only a precaution. restic can report "ignoring error" for a file that it has not restored, but
         // it then exits with 1 (restic's `cmd/restic/cmd_restore.go`), and `read` has already failed.
-        if ended.errors.contains("ignoring error") { Err(self.fault(&ended)) } else { Ok(()) }
+        if Remark::FileNotRestored.is_in(&ended.errors) { Err(self.fault(&ended)) } else { Ok(()) }
     }
 
     /// Removes the snapshots with these ids. Their data stays in the repository until [`Self::prune`].
@@ -289,11 +287,9 @@ impl Repository<'_> {
     fn remove(&self, arguments: Vec<OsString>) -> Result<(), Fault> {
         let ended =
             self.run(&Call { arguments, kind: Kind::Background, locks: true, ..Call::default() }, &mut |_| {})?;
-        // Some versions of restic only warn about a file that they could not remove, and exit with 0.
-        let warns_of_refusal = ended.errors.contains("unable to remove");
-        let has_failed_to_remove_snapshot = ended.code != Some(0) && ended.errors.contains("Remove(<snapshot/");
-        if warns_of_refusal || has_failed_to_remove_snapshot {
-            let fault = faults::explain(Cause::Other, &ended.errors, &self.restic.access.location, &self.part);
+        let has_failed_to_remove_snapshot = ended.code != Some(0) && Remark::SnapshotNotRemoved.is_in(&ended.errors);
+        if Remark::FileNotRemoved.is_in(&ended.errors) || has_failed_to_remove_snapshot {
+            let fault = self.restic.explain(Cause::Other, &ended.errors, &self.part);
             let message = format!("old backups cannot be removed: {}", fault.message);
             let hint =
                 "if the server is append-only, run `skep backup enable --append-only`; else let the credentials delete";
@@ -330,10 +326,8 @@ impl Repository<'_> {
         if ended.code == Some(0) {
             return Ok(ended);
         }
-        let lacks_lock =
-            ["create lock", "already locked", "Save(<lock/"].iter().any(|phrase| ended.errors.contains(phrase));
         let has_written_output = call.pipe_thread.is_some_and(|pipe_thread| pipe_thread.has_data.load(SeqCst));
-        if !lacks_lock || has_written_output {
+        if !Remark::NoLock.is_in(&ended.errors) || has_written_output {
             return Err(self.fault(&ended));
         }
         call.arguments.push("--no-lock".into());
@@ -360,8 +354,7 @@ impl Repository<'_> {
 
     /// Returns the fault of a run that has failed.
     fn fault(&self, ended: &Ended) -> Fault {
-        let cause = faults::cause(ended.code, &ended.errors);
-        faults::explain(cause, &ended.errors, &self.restic.access.location, &self.part)
+        self.restic.explain(faults::cause(ended.code, &ended.errors), &ended.errors, &self.part)
     }
 }
 

@@ -4,6 +4,7 @@
 //! main process. It is a child of the shim by then, or becomes one when the runtime's last process has ended.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -42,13 +43,13 @@ impl Task {
                 context.children.insert(launcher.pid, task.id);
                 task.phase = Phase::Launching { launcher, kill_at: monotonic() + LAUNCH_TIMEOUT };
             }
-            Err(error) => task.reject(error, context),
+            Err(error) => task.reject(error.to_string(), context),
         }
         task.save();
         task
     }
 
-    fn start_launcher(&mut self, spec: &ContainerSpec) -> Result<ProcessId, String> {
+    fn start_launcher(&mut self, spec: &ContainerSpec) -> io::Result<ProcessId> {
         let plan = &spec.plan;
         let record = &mut self.record;
         let unwritable = |error| cannot_write("write the task's record", &error);
@@ -69,7 +70,7 @@ impl Task {
         let argv = [&runtime, "--root", &state, "exec", "--process", PROBE, &id].map(str::to_owned).into();
         record.health_check =
             plan.health_check.clone().map(|check| (HealthCheck { argv, ..check }, environment.clone()));
-        record.stop_signal = signal_number(&plan.description.stop_signal)?;
+        record.stop_signal = signal_number(&plan.description.stop_signal).map_err(io::Error::other)?;
         record.stop_grace_ms = plan.description.stop_grace_ms;
         record.drain_limit_ms = spec.drain_limit_ms;
         record.keeps_unhealthy = spec.keeps_unhealthy;

@@ -601,7 +601,7 @@ impl Task {
             if context.layout.freezer().is_paused(self.id) {
                 health.next_probe = now + freezer::PROBE_RETRY;
             } else if let Err(error) = self.start_probe(now, context) {
-                self.on_probe_result(Err(CheckFailure::Explained(error)), Duration::ZERO, now, context);
+                self.on_probe_result(Err(CheckFailure::Explained(error.to_string())), Duration::ZERO, now, context);
             }
         }
         if context.has_daemon && self.is_unhealthy() && !self.record.keeps_unhealthy {
@@ -609,7 +609,7 @@ impl Task {
         }
     }
 
-    fn start_probe(&mut self, now: Instant, context: &mut Context) -> Result<(), String> {
+    fn start_probe(&mut self, now: Instant, context: &mut Context) -> io::Result<()> {
         let Some((check, environment)) = &self.record.health_check else { return Ok(()) };
         let (check, cgroup) = match self.record.container {
             // The runtime puts the probe into the cgroup, and does not count against its limits itself.

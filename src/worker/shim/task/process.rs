@@ -1,5 +1,6 @@
 //! The start of a task that is a process, and the removal of its files. The loop waits for neither.
 
+use std::io;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ impl Task {
     ) -> Self {
         let mut task = Self::new(id, token, context);
         if let Err(error) = task.fork(outcome, settings, context, loan) {
-            task.reject(error, context);
+            task.reject(error.to_string(), context);
             task.save();
         }
         task
@@ -54,7 +55,7 @@ impl Task {
         settings: &ShimSettings,
         context: &mut Context,
         loan: &mut Option<Loan>,
-    ) -> Result<(), String> {
+    ) -> io::Result<()> {
         prepare::create_task_dir(&self.dir).map_err(|error| cannot_write("create the task's directory", &error))?;
         let (ready, claim) = outcome?;
         let (child, output) = prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports, loan)?;
@@ -119,7 +120,7 @@ impl Task {
         }
         let Some((pid, outcome)) = self.spawning.as_mut().and_then(|it| Some((it.pid, it.outcome()?))) else { return };
         self.spawning = None;
-        self.rejection = outcome.err();
+        self.rejection = outcome.err().map(|error| error.to_string());
         if self.rejection.is_none() {
             self.record.process = pid_file::read(&self.dir, Role::Main);
             self.quiet_until = None;

@@ -77,7 +77,7 @@ impl Machine {
                         self.awaiting_lease.insert(id);
                         return None;
                     }
-                    _ => launch::prepare((**task).clone(), &self.node, &self.files),
+                    _ => launch::prepare((**task).clone(), &self.node, &self.files).map_err(|error| error.to_string()),
                 };
                 match prepared {
                     Ok(launch) => {

@@ -6,6 +6,7 @@
 mod memory;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -87,10 +88,10 @@ fn read(
     tasks: &BTreeMap<ObjectId, String>,
     helpers: Option<Helpers>,
     https_socket: Option<PathBuf>,
-) -> Result<Reading, String> {
+) -> io::Result<Reading> {
     let mut reading = Reading { at: monotonic(), ..Reading::default() };
     if let Some(socket) = https_socket {
-        let response = ShimClient::new(socket).call(&Request::Traffic).map_err(|error| error.to_string())?;
+        let response = ShimClient::new(socket).call(&Request::Traffic)?;
         if let Response::Traffic(traffic) = response {
             reading.traffic = Some(traffic);
         }

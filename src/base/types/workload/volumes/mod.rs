@@ -7,6 +7,7 @@ pub mod system;
 pub mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -264,16 +265,16 @@ pub fn watched(task: &Task) -> BTreeMap<String, bool> {
 
 /// Fails if a volume in the task's [`EXISTING_LABEL`] is missing on this node. Otherwise the task would get a new,
 /// empty volume in place of its data. `exists` looks for one volume.
-pub fn check_not_vanished<E: From<String>>(
+pub fn check_not_vanished<E: From<io::Error>>(
     task: &Task,
     mut exists: impl FnMut(&str) -> Result<bool, E>,
 ) -> Result<(), E> {
     for name in existing_names(task) {
         if !exists(name)? {
-            return Err(E::from(format!(
+            return Err(E::from(io::Error::other(format!(
                 "{}; bring its data back, or start with an empty one after `skep volume release {name}`",
                 vanished(name)
-            )));
+            ))));
         }
     }
     Ok(())

@@ -78,8 +78,8 @@ pub fn running_container(call: &Call<'_>) -> Result<(ContainerView, Container)> 
     Ok((view, container))
 }
 
-fn internal(message: String) -> ApiError {
-    ApiError::new(500, message)
+fn internal(error: impl ToString) -> ApiError {
+    ApiError::new(500, error.to_string())
 }
 
 #[cfg(test)]
