@@ -1,7 +1,5 @@
 //! `skep status`: what a manager or a worker says of itself, and the sites and findings that a manager knows.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use skep_base::sys::time::wall_ms;
@@ -10,13 +8,13 @@ use skep_base::types::api::{
     Answer, CertificateReport, MemberReport, QueryKind, RaftState, ReportedState, StatusReport,
 };
 use skep_base::types::duration::short_duration;
-use skep_base::types::finding::{Cause, FindingKey, Judgement, SiteState};
+use skep_base::types::finding::{Cause, FindingKey, Judgement};
 use skep_deploy::command::context::{CommandContext, unexpected};
 use skep_deploy::command::exit::{Ended, Exit};
 use skep_deploy::command::objects::{micros, word};
 use skep_deploy::command::ui::Text;
 use skep_deploy::stack::name_list;
-use skep_manager::notify::{judgement, open_alerts};
+use skep_manager::notify::{judgement, open_alerts, site_counts};
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
@@ -161,16 +159,8 @@ fn status_text(report: &StatusReport, voters: Voters) -> Text {
 /// Returns the sites and the findings with an empty line after them, or nothing if there are none.
 fn judgement_text(found: &Judgement, now_ms: u64) -> Text {
     let mut text = Text::new();
-    let mut counts = BTreeMap::<SiteState, usize>::new();
-    for site in &found.sites {
-        *counts.entry(site.state).or_default() += 1;
-    }
-    if !counts.is_empty() {
-        let mut parts: Vec<String> = counts.iter().map(|(state, count)| format!("{count} {}", state.name())).collect();
-        if found.omitted_sites > 0 {
-            parts.push(format!("{} more", found.omitted_sites));
-        }
-        text.field("sites", parts.join(", "));
+    if let Some(counts) = site_counts(found) {
+        text.field("sites", counts);
     }
     for finding in found.findings.iter().take(NAMED_FINDINGS) {
         text.field(finding.impact.name(), finding.headline(now_ms));
@@ -268,7 +258,7 @@ const NAMED_FINDINGS: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skep_base::types::finding::{Finding, Site};
+    use skep_base::types::finding::{Finding, Site, SiteState};
 
     #[test]
     fn sites_are_counted_and_many_findings_are_cut_short() {
