@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::exit::{Exit, Failure};
-use super::ui::Text;
+use super::ui::{Text, Ui};
 use skep_base::types::{Code, ObjectId};
 use skep_transport::client::ClientError;
 
@@ -102,6 +102,13 @@ impl CommandError {
                 "log": failure.log,
             }),
         }
+    }
+}
+
+impl Ui {
+    /// Reports the error that ends the command.
+    pub fn error(&self, error: &CommandError) {
+        self.fail(&error.json(), &error.text());
     }
 }
 

@@ -7,10 +7,10 @@
 //! | `escape` | makes other people's text safe to print |
 //! | `journal` | priorities of lines in systemd's journal |
 //! | `exit` | exit codes and failures |
+//! | `ui` | results, warnings, hints and questions |
 //! | `error` | the error of a command that waits for services, and what was attempted |
 //! | `sudo` | files and hints for the person who has called sudo |
 //! | `firewall` | what a command knows of its machine's firewall |
-//! | `ui` | results, warnings, hints and questions |
 //! | `progress` | the progress of a wait, on standard error |
 //! | `tasks` | the order of tasks, and their last output |
 //! | `parse` | sizes, durations, filters and ids |

@@ -30,7 +30,6 @@ use serde_json::{Value, json};
 use self::heartbeat::Silence;
 pub use self::heartbeat::{Heartbeat, Pause};
 pub use self::text::{Text, align, fitting};
-use super::error::CommandError;
 use super::escape::escape_json;
 use super::exit::Failure;
 use super::journal::with_priority;
@@ -232,11 +231,11 @@ impl Ui {
         self.notify(&details, with_level(Level::Warn, &text));
     }
 
-    /// Reports the error that ends the command, after all results.
-    pub fn error(&self, error: &CommandError) {
+    /// Prints the two forms of an error, after all results.
+    pub(super) fn fail(&self, json: &Value, text: &str) {
         // The command has an error already, which matters more than this one.
         let _ = self.flush();
-        self.notify(&error.json(), with_level(Level::Error, &error.text()));
+        self.notify(json, with_level(Level::Error, text));
     }
 
     /// Says something that a script needs too. It gets one line of JSON.
