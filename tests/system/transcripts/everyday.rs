@@ -87,17 +87,19 @@ fn visible(text: &str) -> String {
 }
 
 /// What differs from run to run. A value that can stand in a table is replaced by one of the same width.
-const ACCIDENTS: [(&str, &str); 11] = [
+const ACCIDENTS: [(&str, &str); 12] = [
     (r"\r\n", "\n"),
+    // A slow machine shows the line of the heartbeat.
+    (r"(\r\x1b\[\?7l\[\d+ s\][^\x1b]*\x1b\[K\x1b\[\?7h)+\r\x1b\[K", ""),
     (r"skepctx1_[\w-]+", "CONTEXT"),
     (r"SWMTKN-[\w-]+", "TOKEN"),
     (r"\b[0-9a-z]{25}\b", "xxxxxxxxxxxxxxxxxxxxxxxxx"),
     (r"(?m)(^|api\.1\.)[0-9a-z]{12}(  |@)", "${1}xxxxxxxxxxxx$2"),
     (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "YYYY-MM-DDThh:mm:ss.sssZ"),
     (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
-    (r#""(version|\w+_ms|index|revision)": ?\d+"#, r#""$1": N"#),
+    (r#""(version|\w+_ms|index|revision|pid)": ?\d+"#, r#""$1": N"#),
     (r#""skep.process-user": "\d+""#, r#""skep.process-user": "N""#),
-    (r"\b[0-9a-f]{32,}\b", "HASH"),
+    (r"\b[0-9a-z]{32,}\b", "HASH"),
     (r"\d+\.\d+\.\d+\.\d+:4242", "nn.nn.nn.nn:4242"),
 ];
 

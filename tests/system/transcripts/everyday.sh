@@ -58,7 +58,7 @@ skep service logs api
 skep service logs --raw api
 skep service inspect api # counts
 until skep service why api | grep creates
-skep service why api
+skep service why api # counts
 skep service update -q --env-add A=b api
 skep service scale -q api=2
 skep service restart -q api
