@@ -92,7 +92,8 @@ fn describe(found: &Found, dir: &str) -> Text {
     }
     if found.uncommitted > 0 {
         remark(&format!(
-            "{} of these entries were not known to be committed; they are kept, because they may have been acknowledged,",
+            "{} of these entries were not known to be committed; they are kept, because they may have been \
+             acknowledged,",
             found.uncommitted
         ));
         remark("and the objects that they wrote get new versions");

@@ -377,7 +377,10 @@ fn print_context(context: &mut CommandContext, user: &User, line: &str) -> Ended
         None => String::new(),
     };
     context.ui.note(format!("the key of {} {} expires at {}{former}", user.role, user.name, user.expires));
-    context.ui.hint("the line holds the key, and cannot be shown again; put it into SKEP_CONTEXT, or save it with `skep context add`");
+    context.ui.hint(
+        "the line holds the key, and cannot be shown again; put it into SKEP_CONTEXT, or save it with \
+         `skep context add`",
+    );
     DONE
 }
 

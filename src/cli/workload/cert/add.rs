@@ -127,7 +127,8 @@ fn confirm(context: &mut CommandContext, changes: &Changes, is_confirmed: bool) 
             changes::list(&changes.distrusted)
         ),
         format!(
-            "The reason is that {DISTRUST}. If it is the origin certificate of a CDN, give the CDN's routes tls=front, and add --front."
+            "The reason is that {DISTRUST}. If it is the origin certificate of a CDN, give the CDN's routes tls=front, \
+             and add --front."
         ),
     ]);
     context.confirm_as_admin(&text, is_confirmed)?;
