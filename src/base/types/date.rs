@@ -10,10 +10,13 @@ use jiff::tz::Offset;
 
 /// Parses RFC 3339 into nanoseconds since 1970. Any character may stand between the date and the time.
 pub fn parse_rfc3339_ns(text: &str) -> Option<i128> {
-    // jiff reads ISO 8601, in which the seconds are optional and a fraction has at most nine digits.
+    // jiff reads ISO 8601, which has shorter forms of the time and the offset, and at most nine digits of fraction.
     let (date, rest) = text.split_at_checked("2026-01-02".len())?;
     let (time, rest) = rest.get(1..)?.split_at_checked("15:04:05".len())?;
     let (fraction, offset) = rest.split_at(rest.find(|it: char| it != '.' && !it.is_ascii_digit())?);
+    if !matches!(offset.as_bytes(), [b'Z' | b'z'] | [b'+' | b'-', _, _, b':', _, _]) {
+        return None;
+    }
     let text = format!("{date}T{time}{fraction:.10}{offset}");
 
     // jiff's `Timestamp` ends on 9999-12-30, but a certificate that never expires ends on the day after.
@@ -88,7 +91,10 @@ mod tests {
             "2026-01-02T15:04+01:00",
             "2026-01-02T15:04:05",
             "2026-01-02T15:04:05.Z",
+            "2026-01-02T15:04:05+01",
+            "2026-01-02T15:04:05,5Z",
             "2026-01-02T15:04:05[UTC]",
+            "2026-01-02T15:04:05Z[UTC]",
             "2026-01-02T15:04:05Z ",
             "20260102T150405Z",
             "2026-02-30T15:04:05Z",
