@@ -13,7 +13,9 @@ pub fn review(ui: &Ui, storage: &mut StoragePlan, is_dry_run: bool) -> Result<()
     // In a dry run that succeeds, the mounts are printed later with the command's result.
     let is_printed_later = is_dry_run && refusals.is_empty();
     if storage.is_notable && !storage.rows.is_empty() && !is_printed_later {
-        ui.note(table(&storage.rows));
+        let mut text = table(&storage.rows);
+        text.line("");
+        ui.note(text);
     }
 
     let Some(last_refusal) = refusals.pop() else { return Ok(()) };

@@ -340,7 +340,7 @@ fn remove(path: &Path) -> Result<(), Failure> {
 }
 
 fn report(ui: &Ui, is_changed: bool, summary: &str) -> Ended {
-    ui.report(&json!({ "changed": is_changed }), summary).and(DONE)
+    ui.report(&json!({ "changed": is_changed }), Text::block(summary)).and(DONE)
 }
 
 const PATIENCE: Duration = Duration::from_secs(30);
