@@ -266,7 +266,7 @@ mod tests {
         let sites = [SiteState::Up, SiteState::Down, SiteState::Up].map(|state| Site { state, ..Site::default() });
         let text =
             judgement_text(&Judgement { findings: vec![finding; 12], sites: sites.into(), ..Judgement::default() }, 0);
-        assert!(text.starts_with("sites     1 down, 2 up\n") && text.ends_with("\n\n"), "{text}");
+        assert!(text.starts_with("sites     1 down, 2 up\n") && text.ends_with("`skep alert ls`\n"), "{text}");
         assert!(text.matches("hint: b").count() == 10 && text.contains("2 more") && !text.contains('\x1b'), "{text}");
         assert_eq!(judgement_text(&Judgement::default(), 0), "");
     }

@@ -267,13 +267,15 @@ const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
 mod tests {
     use super::*;
     use skep_base::types::event::GapReason;
+    use skep_deploy::command::ui::Text;
 
     #[test]
     fn an_event_is_one_line_whatever_its_names_hold() {
         let user = "ci\x1b[2J".to_owned();
         let outcome = "NotFound".to_owned();
         let event = Event { user, outcome, level: Level::Warning, ..Event::new(Kind::Service, "removes\nit") };
-        assert_eq!(line(&event), "1970-01-01T00:00:00Z ! service ci\u{FFFD}[2J removes\u{FFFD}it [not found]");
+        let printed = Text::from(line(&event));
+        assert_eq!(printed, "1970-01-01T00:00:00Z ! service ci\u{FFFD}[2J removes\u{FFFD}it [not found]\n");
         assert_eq!(document(&event)["outcome"], "NotFound");
         assert_eq!((&document(&event)["stack"], &document(&event)["count"]), (&Value::Null, &json!(1)));
     }

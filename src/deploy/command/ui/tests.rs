@@ -57,7 +57,7 @@ fn say_everything(ui: &Ui) {
 #[test]
 fn a_users_text_stays_on_its_line_and_cannot_act_on_a_terminal() {
     let (stdout, stderr) = check(Form::Text, say_everything);
-    assert_eq!(stdout.replace(CLEANED, "@"), "@\nK               L\n@  @\n@\n");
+    assert_eq!(stdout.replace(CLEANED, "@"), "@\nK              L\n@  @\n@\n");
     let expected = "@\nhint: @\nskep: warning: @\n@\n@\nType `yes` to continue:\n\
                     skep: @: the answer was not `yes`; nothing was changed\nhint: @\n";
     assert_eq!(stderr.replace(CLEANED, "@"), expected);
