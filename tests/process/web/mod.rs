@@ -111,7 +111,8 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     browser.await_count("#managers .unreachable", 1);
 
     cluster.swarm.managers[3 - here - first].kill();
-    browser.await_text("#banner", "has no leader");
+    browser.await_text("#status.down", "No leader");
+    browser.await_count("#nodes .node.down", 2);
     cluster.swarm.managers[here].kill();
     browser.await_text("#status", "Manager gone");
     assert_eq!(browser.errors(), [] as [Value; 0]);

@@ -24,10 +24,14 @@ fn without_a_majority_the_page_blames_the_absent_managers() {
     cluster.node_mut("m3").kill();
 
     // A manager that has long had no leader admits no key. Its refusal is all that a user gets.
-    with_key.await_text("#banner", "this manager has no leader, and cannot reach m2 at");
-    let banner = with_key.texts("#banner").concat();
+    let banner = eventually("the banner has the refusal", || {
+        with_key
+            .texts("#banner")
+            .pop()
+            .filter(|text| text.contains("this manager has no leader, and cannot reach m2 at"))
+    });
     assert!(banner.contains("and m3 at") && !banner.contains("os error") && !banner.contains("refused"), "{banner}");
-    assert_eq!(with_key.texts("#totals b"), ["–"; 3]);
+    eventually("no total is claimed", || (with_key.texts("#totals b") == ["–"; 3]).then_some(()));
     drop(with_key);
 
     let public = Browser::open(&format!("http://{http}/"));
