@@ -34,6 +34,8 @@ impl<T> Context<T> for Option<T> {
 macro_rules! bail {
     ($($message:tt)+) => { return Err(::std::io::Error::other(format!($($message)+))) };
 }
+// The other folders of this crate import the macro by this path.
+pub(crate) use bail;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{what}: {}", if .cause.raw_os_error().is_some() { describe(.cause) } else { .cause.to_string() })]

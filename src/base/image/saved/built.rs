@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{BUFFER_BYTES, Content, Saved, Upload, resolve};
-use crate::bail;
 use crate::image::archive::{Archive, Kind};
 use crate::image::digest::Digest;
 use crate::image::manifest::{ConfigBlob, Manifest};
+use crate::sys::error::bail;
 use crate::types::workload::pushed::{Blob, Version};
 
 /// The image of one platform.

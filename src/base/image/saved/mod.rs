@@ -24,11 +24,10 @@ use super::compression::decompressed;
 use super::config::nullable;
 use super::error::printable;
 use super::manifest::{ConfigBlob, MAX_CONFIG_BYTES, Manifest};
-use crate::bail;
 use crate::image::digest::{Digest, Hasher};
 use crate::image::platform::Platform;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::error::{Context as _, describe};
+use crate::sys::error::{Context as _, bail, describe};
 use crate::types::workload::pushed::{Blob, Version};
 
 /// The files of an archive or a layout.

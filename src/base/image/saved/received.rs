@@ -10,11 +10,10 @@ use std::io::{self, BufReader, Seek as _, Write};
 use serde_json::json;
 
 use super::{BUFFER_BYTES, Built, Content, KnownLayers, Saved, cannot_spool, spool};
-use crate::bail;
 use crate::image::compression::decompressed;
 use crate::image::digest::{Digest, Hasher};
 use crate::image::manifest::{ConfigBlob, MAX_CONFIG_BYTES, Manifest};
-use crate::sys::error::Context as _;
+use crate::sys::error::{Context as _, bail};
 
 /// What an engine has pushed of one image.
 #[derive(Default)]

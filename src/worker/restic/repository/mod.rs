@@ -15,8 +15,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::contents::{self, Contents, is_id};
-use super::faults;
-use super::faults::Remark;
+use super::faults::{self, Remark};
 use super::program::Restic;
 use super::run::{self, Activity, Call, Ended, Kind, cannot_run};
 use super::{render, scratch};
