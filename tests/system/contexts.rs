@@ -66,7 +66,6 @@ fn a_context_by_ssh_goes_on_to_the_next_manager() {
     outlives_each_manager(&lan, &managers, &laptop);
 
     // The page has outlived its manager too.
-    laptop.until(&format!("{get}/tasks.json?service=clock | grep running"));
     laptop.until(&format!("{get}/access.json | grep admin && {get}/stack.json?service=clock | grep running"));
     laptop.until(&format!("{get}/log?service=clock >lines || true; grep -q tick lines"));
 }
