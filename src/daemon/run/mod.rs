@@ -48,7 +48,7 @@ pub fn run(
     debug!("{allowed} files and connections may be open at a time");
     let (events, inbox) = bounded(8, Gauge::default());
     let signals = Signals::install(&events)?;
-    let notify = Notify::from_environment();
+    let notify = Notify::from_environment(|name| std::env::var_os(name));
     let told = AtomicBool::new(false);
     // What waits for a person has started as far as it can: `systemctl start` must not wait for one, nor may the boot that it
     // is a part of.

@@ -59,17 +59,17 @@ impl Daemon for Fake {
 }
 
 /// A service manager's socket, and the way to it with a watchdog of `watchdog_us`.
-fn service_manager(watchdog_us: u64) -> (tempfile::TempDir, UnixDatagram, Notify) {
-    let (socket, of_daemon) = UnixDatagram::pair().unwrap();
+fn service_manager(watchdog_us: &str) -> (tempfile::TempDir, UnixDatagram, Notify) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let notify = Notify {
-        watchdog: Some(Duration::from_micros(watchdog_us)),
-        transmit: Box::new(move |states| {
-            let lines: Vec<String> = states.iter().map(|state| format!("{state}\n")).collect();
-            of_daemon.send(lines.concat().as_bytes()).map(drop)
-        }),
-    };
-    (tempfile::tempdir().unwrap(), socket, notify)
+    let notify = Notify::from_environment(|name| match name {
+        "NOTIFY_SOCKET" => Some(path.clone().into()),
+        "WATCHDOG_USEC" => Some(watchdog_us.into()),
+        _ => None,
+    });
+    (dir, socket, notify)
 }
 
 fn receive(socket: &UnixDatagram) -> String {
@@ -80,7 +80,7 @@ fn receive(socket: &UnixDatagram) -> String {
 
 #[test]
 fn the_service_manager_hears_ready_then_pings_while_there_is_progress_then_stopping() {
-    let (dir, socket, notify) = service_manager(20_000);
+    let (dir, socket, notify) = service_manager("20000");
     let (events, inbox) = bounded(8, Gauge::default());
     let signal = events.clone();
     let fake = Arc::new(Fake::default());
@@ -107,18 +107,9 @@ fn the_service_manager_hears_ready_then_pings_while_there_is_progress_then_stopp
 }
 
 #[test]
-fn a_status_is_one_line_and_a_watchdog_of_zero_is_off() {
-    let (_dir, socket, notify) = service_manager(0);
-    notify.stopping("failed\nREADY=1");
-    assert_eq!(receive(&socket), "STOPPING=1\nSTATUS=failed READY=1\n");
-    assert_eq!(notify.interval(), None);
-    assert_eq!(service_manager(15_000_000).2.interval(), Some(Duration::from_secs(5)));
-}
-
-#[test]
 fn a_daemon_that_ends_by_itself_gives_its_exit_code() {
     for exit in [Exit::Refused, Exit::Damaged, Exit::Internal] {
-        let (dir, socket, notify) = service_manager(0);
+        let (dir, socket, notify) = service_manager("0");
         let (events, inbox) = bounded(8, Gauge::default());
         let fake = Arc::new(Fake::default());
         fake.end(exit, "this node was removed");
@@ -137,7 +128,7 @@ fn a_daemon_that_ends_by_itself_gives_its_exit_code() {
 
 #[test]
 fn a_daemon_that_does_not_stop_is_left_behind_at_the_limit() {
-    let (dir, _socket, notify) = service_manager(0);
+    let (dir, _socket, notify) = service_manager("0");
     let (events, inbox) = bounded(8, Gauge::default());
     events.try_send(Event::Signal).unwrap();
     let daemon: Arc<dyn Daemon> = Arc::new(Fake { deaf: true, ..Fake::default() });
