@@ -36,6 +36,8 @@ pub struct Passphrase {
     pub text: Zeroizing<Vec<u8>>,
     /// The file's bytes without the final line breaks. Older versions sealed backups with these.
     pub raw: Zeroizing<Vec<u8>>,
+    /// The file's text, if it looks like UTF-16 without a byte order mark. 0.8.0 sealed backups with that.
+    pub guessed: Option<Zeroizing<Vec<u8>>>,
     /// Says how the passphrase differs from what a person sees in the file, if it does.
     pub warning: Option<String>,
 }
@@ -73,6 +75,7 @@ impl Passphrase {
             }
             Ok(_) => None,
         };
+        let guessed = guess_utf16(&raw);
         while matches!(raw.last(), Some(b'\n' | b'\r')) {
             raw.pop();
         }
@@ -80,8 +83,18 @@ impl Passphrase {
             Ok(text) if !text.is_empty() => Zeroizing::new(text.as_bytes().to_vec()),
             _ => raw.clone(),
         };
-        Self { text, raw, warning }
+        Self { text, raw, guessed, warning }
     }
+}
+
+fn guess_utf16(bytes: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    let mark: &[u8] = match bytes {
+        [1..=0x7f, 0, ..] => b"\xff\xfe",
+        [0, 1..=0x7f, ..] => b"\xfe\xff",
+        _ => return None,
+    };
+    let text = text::value(&Zeroizing::new([mark, bytes].concat())).ok()?;
+    Some(Zeroizing::new(text.as_bytes().to_vec()))
 }
 
 const MAX_BYTES: usize = 1024;
@@ -101,6 +114,15 @@ mod tests {
         check(b"\xfe\xff\0a\0\r\0\n", b"a", b"\xfe\xff\0a\0\r\0");
         check(b"\x80\r\x81\n", b"\x80\r\x81", b"\x80\r\x81");
         check(b" \n", b" ", b" ");
+    }
+
+    #[test]
+    fn a_file_that_0_8_0_took_for_utf_16_still_gives_the_key_of_its_backups() {
+        let guessed = |file: &[u8]| Some(Passphrase::decode(Zeroizing::new(file.to_vec())).guessed?.to_vec());
+        assert_eq!(guessed(b"a\0b\0\r\0\n\0").unwrap(), b"ab");
+        assert_eq!(guessed(b"\0a\0b\0\n").unwrap(), b"ab");
+        assert_eq!(guessed(b"a\0\x34\x12").unwrap(), "a\u{1234}".as_bytes());
+        assert_eq!(guessed(b"ab\n"), None);
     }
 
     #[test]

@@ -47,11 +47,12 @@ pub fn open(file: &Path, args: &PassphraseArgs) -> Result<Opened, Failure> {
     let mut input = BufReader::with_capacity(1 << 20, input);
     let mut read = |passphrase: Option<&[u8]>| Opened::read(head.as_slice().chain(&mut input), passphrase);
     let mut opened = read(passphrase.as_ref().map(|passphrase| passphrase.text.as_slice()));
-    if matches!(opened, Err(BackupError::WrongPassphrase))
-        && let Some(passphrase) = &passphrase
-        && passphrase.raw != passphrase.text
-    {
-        opened = read(Some(&passphrase.raw));
+    if let Some(Passphrase { text, raw, guessed, .. }) = &passphrase {
+        for former in [Some(raw), guessed.as_ref()].into_iter().flatten() {
+            if matches!(opened, Err(BackupError::WrongPassphrase)) && former != text {
+                opened = read(Some(former));
+            }
+        }
     }
     opened.map_err(|error| match (&error, passphrase.and_then(|passphrase| passphrase.warning)) {
         (BackupError::WrongPassphrase, Some(warning)) => failed(error).with_hint(warning),
