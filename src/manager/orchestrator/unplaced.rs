@@ -1,9 +1,10 @@
 //! Which tasks without a node an update does not wait for.
 //!
-//! A slot that had no node before the update says nothing about the new spec. Its task may also take the room that another
-//! slot's old task frees, and leave that slot without a node instead. So the slots are counted: as many as had no node before are
-//! *excused*. They use none of the parallelism, and their deadline does not run. Any further slot without a node is the update's
-//! doing, and holds it.
+//! If N slots had no node before an update, up to N may have none during it. These slots are *excused*: they use none of the
+//! parallelism, and their deadline does not run. Any further slot without a node is the update's doing, and holds it.
+//!
+//! The slots are counted and not named, because they can trade places. For example, the new task of slot 3, which had no node,
+//! takes the room that the old task of slot 1 frees. Slot 1 is then the one without a node.
 //!
 //! While a task of the update is excused, the new spec may fit nowhere at all. A running task is then stopped only if the new
 //! spec fits in its place. An update that can take no other step waits for the excused tasks, and fails at their deadline.
@@ -24,7 +25,7 @@ pub(super) struct Excused<'s, 'a> {
     /// Their tasks that the update has made.
     monitored: Vec<&'s Entry<'a>>,
     /// Whether any slot had no node before.
-    is_possible: bool,
+    had_unplaced_slots: bool,
     /// What the tasks on a node hold, for the nodes that were asked about.
     loads: BTreeMap<NodeId, NodeLoad>,
 }
@@ -38,13 +39,13 @@ impl<'s, 'a> Excused<'s, 'a> {
             slots.iter().filter(|slot| index.has(Tag::HadNoNode, slot.key) || !view.service.spec.mode.is_global());
         let mut waiting: Vec<(SlotKey, &'s Entry<'a>)> =
             candidates.filter_map(|slot| Some((slot.key, unplaced(slot)?))).collect();
-        // The deadline of those that came last is still whole.
+        // Excuse the tasks from before the update first, and then the oldest. The newest have the most time left.
         waiting.order_by_key(|(_, entry)| (view.is_monitored(entry), view.clock.created_ms(entry.task)));
         waiting.truncate(allowed);
         Self {
             slots: waiting.iter().map(|(key, _)| *key).collect(),
             monitored: waiting.iter().map(|(_, entry)| *entry).filter(|entry| view.is_monitored(entry)).collect(),
-            is_possible: allowed > 0,
+            had_unplaced_slots: allowed > 0,
             loads: BTreeMap::new(),
         }
     }
@@ -61,7 +62,8 @@ impl<'s, 'a> Excused<'s, 'a> {
     pub fn deadline(&self, slot: &Slot<'_>) -> Deadline {
         if self.contains(slot) {
             Deadline::Suspended
-        } else if self.is_possible {
+        } else if self.had_unplaced_slots {
+            // This slot may have been excused until a moment ago, so its wait for a node does not count.
             Deadline::FromPlacement
         } else {
             Deadline::FromBeginning
