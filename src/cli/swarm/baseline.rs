@@ -13,7 +13,7 @@ use skep_base::types::workload::{Convergence, ServiceSummary, TaskFilter};
 use skep_base::types::{Code, ObjectId};
 use skep_deploy::command::context::CommandContext;
 use skep_deploy::command::exit::Failure;
-use skep_manager::orchestrator::record::Record;
+use skep_manager::diagnosis::may_be_in_loop;
 
 /// The services that had running tasks. Jobs end by themselves, and are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Baseline {
     pub fn of(services: &Services, tasks: &[Task], now_ms: u64) -> Self {
         let mut looping = BTreeMap::<Option<ObjectId>, u64>::new();
         for task in tasks {
-            if task.is_wanted() && task.is_serving() && is_between_crashes(task, now_ms) {
+            if task.is_wanted() && task.is_serving() && may_be_in_loop(task, now_ms) {
                 *looping.entry(task.service_id).or_default() += 1;
             }
         }
@@ -172,19 +172,11 @@ impl Settling {
     }
 }
 
-/// Whether the task's slot has crashed again and again, and the task is too young to show that this is over.
-fn is_between_crashes(task: &Task, now_ms: u64) -> bool {
-    let age_ms = now_ms.saturating_sub(task.meta.updated_at.0);
-    Record::of(task).restarts.count >= LOOP_RESTARTS && age_ms < LOOP_AGE_MS
-}
-
 const SERVED: &str = "served";
 /// All labels of an object have 16 KiB together.
 const MAX_SERVICES_IN_TEXT: usize = 250;
 /// The default monitor period of an update.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
-const LOOP_RESTARTS: u64 = 3;
-const LOOP_AGE_MS: u64 = 30_000;
 
 #[cfg(test)]
 pub mod tests {
@@ -192,6 +184,7 @@ pub mod tests {
     use skep_base::types::object::{Service, ServiceMode};
     use skep_base::types::workload::https::status::{Cause, Problem};
     use skep_deploy::command::exit::Exit;
+    use skep_manager::orchestrator::record::Record;
 
     /// Returns the service `web`, with the id 1.
     pub fn summary(running: u64, desired: u64) -> ServiceSummary {

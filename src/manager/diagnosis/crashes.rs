@@ -3,6 +3,7 @@
 //! A slot is in a crash loop if it was restarted three times or more, and its last task has crashed within ten minutes of its
 //! start. The loop is over once a successor has served for twice as long as that task lived, and for the monitor period.
 
+use crate::orchestrator::record::Record;
 use crate::orchestrator::restart::{has_crashed, is_short_crash, long_life_ms};
 use crate::orchestrator::view::{Entry, Slot, View};
 use skep_base::types::object::{Task, TaskState};
@@ -74,6 +75,12 @@ impl Crashes {
     }
 }
 
+/// Returns whether the task's slot may be in a crash loop, for a command that has only this task and not its history.
+pub fn may_be_in_loop(task: &Task, now_ms: u64) -> bool {
+    let age_ms = now_ms.saturating_sub(task.meta.updated_at.0);
+    Record::of(task).restarts.count >= LOOP_RESTARTS && age_ms < YOUNG_MS
+}
+
 /// Whether a long restart delay serves as the schedule of a program that exits with 0.
 pub(super) fn is_periodic(slot: &Slot<'_>, entry: &Entry<'_>) -> bool {
     let last = slot.entries.iter().rfind(|earlier| earlier.record.sequence < entry.record.sequence);
@@ -92,4 +99,5 @@ fn life_ms(view: &View<'_>, entry: &Entry<'_>) -> u64 {
 }
 
 const LOOP_RESTARTS: u64 = 3;
+const YOUNG_MS: u64 = 30_000;
 const PERIODIC_MS: u64 = 60_000;

@@ -6,6 +6,7 @@
 //! | file | job |
 //! |---|---|
 //! | `symptom` | finds why a slot does not do its work, as a value |
+//! | `flaws` | finds what is amiss with a task that counts as running |
 //! | `crashes` | defines a crash loop |
 //! | `down` | defines when a service is down |
 //! | `counts` | counts the tasks, and says whether they and their update have converged |
@@ -21,6 +22,7 @@
 mod counts;
 mod crashes;
 mod down;
+mod flaws;
 pub mod health;
 mod outline;
 mod placement;
@@ -30,7 +32,9 @@ mod unplaceable;
 mod words;
 
 pub use counts::summary;
+pub use crashes::may_be_in_loop;
 pub use down::{is_down, serving_tasks};
+pub(crate) use flaws::Flaw;
 pub use outline::Outline;
 pub use symptom::RECENT_RESTART_MS;
 pub(crate) use symptom::Symptom;
@@ -40,10 +44,9 @@ use crate::allocator::{TaskPorts, fixed_address, links, networks, port_name};
 use crate::backup::standby;
 use crate::encryption;
 use crate::https::judge;
+use crate::orchestrator::renewal;
 use crate::orchestrator::view::{Slot, View};
-use crate::orchestrator::{isolation, renewal};
-use skep_base::types::object::{NodeState, PublishMode, Service, Task, TaskState, UpdateState};
-use skep_base::types::workload::facts::ExecutorState;
+use skep_base::types::object::{NodeState, PublishMode, Service, Task, UpdateState};
 use skep_base::types::workload::{Convergence, DOCKER_EXECUTOR, ServiceSummary};
 use skep_consensus::store::State;
 
@@ -101,8 +104,13 @@ impl<'a> Diagnosis<'a> {
         } else {
             let task_ports = TaskPorts::of(state);
             for slot in &slots {
-                let symptoms = symptom::all(&view, slot).into_iter().chain(flaws(&view, slot, &task_ports));
-                conditions.extend(symptoms.map(|(task, symptom)| Condition::Task(task, symptom)));
+                for (task, symptom) in symptom::all(&view, slot) {
+                    conditions.push(Condition::Task(task, symptom));
+                }
+                for task in slot.wanted().map(|entry| entry.task) {
+                    let flaws = Flaw::all(state, task, &task_ports).into_iter();
+                    conditions.extend(flaws.map(|flaw| Condition::Task(task, Symptom::Flaw(flaw))));
+                }
             }
             if !view.settings.is_stopped && !service.awaits_first_run() {
                 conditions.extend(service_symptoms(&view, &summary).into_iter().map(Condition::Service));
@@ -155,31 +163,4 @@ fn service_symptoms<'a>(view: &View<'a>, summary: &ServiceSummary) -> Vec<Servic
     }
     symptoms.extend(encryption::explain(state, service).into_iter().map(ServiceSymptom::TunnelFault));
     symptoms
-}
-
-/// Returns what is amiss with the wanted tasks of a slot, although the counts do not show it.
-fn flaws<'a>(view: &View<'a>, slot: &Slot<'a>, task_ports: &TaskPorts) -> Vec<(&'a Task, Symptom<'a>)> {
-    let mut flaws = Vec::new();
-    for task in slot.wanted().map(|entry| entry.task) {
-        let warnings = task.details().notes.warnings;
-        if !warnings.is_empty() {
-            flaws.push((task, Symptom::Warned(warnings)));
-        }
-        if isolation::is_isolated(task) {
-            flaws.push((task, Symptom::Isolated));
-        }
-        let Some(node) = view.node_of(task) else { continue };
-        if task.status.state == TaskState::Running
-            && let ExecutorState::Unavailable(reason) = node.description.executor(task.spec.executor())
-        {
-            flaws.push((task, Symptom::Unobserved { reason: reason.to_string() }));
-        }
-        let mut ports = task.status.ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress);
-        if task.is_serving()
-            && let Some(port) = ports.find(|port| !task_ports.admits(node, task, port))
-        {
-            flaws.push((task, Symptom::PortNotAdmitted(port.published_port)));
-        }
-    }
-    flaws
 }

@@ -30,6 +30,8 @@ pub enum Outline {
     Plain(&'static str),
     InState(TaskState),
     Leaving,
+    /// The task counts as running all the same, so this explains no missing replica.
+    Flaw(&'static str),
 }
 
 /// How a task has ended.
@@ -90,7 +92,7 @@ impl Diagnosis<'_> {
     fn outline(&self, task: &Task, symptom: &Symptom<'_>) -> Option<Outline> {
         let view = &self.view;
         Some(match symptom {
-            Symptom::Warned(_) => return None,
+            Symptom::Flaw(flaw) => Outline::Flaw(flaw.outline()?),
             Symptom::GivenUp(_) => Outline::GivenUp(Ending::of(task)),
             Symptom::Restarted { last, .. } => Outline::Restarted(last.map(Ending::of)),
             Symptom::NodeShutDown => Outline::Plain("waits for a node that was shut down"),
@@ -111,9 +113,6 @@ impl Diagnosis<'_> {
             }
             Symptom::AwaitsDependency(_) => Outline::Plain("waits for a service that it depends on"),
             Symptom::Unanswered(_) => Outline::Plain("runs, and has not answered its route"),
-            Symptom::Isolated => Outline::Plain("is cut off from its clients until its dump is loaded"),
-            Symptom::Unobserved { .. } => Outline::Plain("may have ended unnoticed"),
-            Symptom::PortNotAdmitted(_) => Outline::Plain("gets no traffic on a published port"),
             Symptom::Unplaced
             | Symptom::AwaitsOutcome
             | Symptom::AwaitsPredecessor
@@ -164,7 +163,7 @@ impl fmt::Display for Outline {
             Self::NoNode { obstacle, nodes: 1 } => write!(f, "{obstacle} on 1 node"),
             Self::NoNode { obstacle, nodes } => write!(f, "{obstacle} on {nodes} nodes"),
             Self::Ended(ending) => ending.fmt(f),
-            Self::Plain(text) => f.write_str(text),
+            Self::Plain(text) | Self::Flaw(text) => f.write_str(text),
             Self::InState(TaskState::Starting) => f.write_str("is starting, or waits for its health check"),
             Self::InState(state) => write!(f, "is {}", state.name()),
             Self::Leaving => f.write_str("is being stopped or replaced"),

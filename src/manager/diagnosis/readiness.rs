@@ -131,9 +131,10 @@ fn has_just_crashed(view: &View<'_>, slot: &Slot<'_>) -> bool {
     if view.service.spec.mode.is_job() || !view.is_counted(slot) {
         return false;
     }
-    let Some(crashes) = Crashes::of(view, slot) else { return false };
-    let is_quick = crashes.failed_after_ms.is_some_and(|life_ms| life_ms < USEFUL_LIFE_MS);
-    is_quick && !crashes.are_over(view.clock.now_ms())
+    let life_ms = Crashes::of(view, slot).and_then(|crashes| crashes.failed_after_ms);
+    let (Some(life_ms), Some(newest)) = (life_ms, slot.newest()) else { return false };
+    let monitor_ms = view.update_config().monitor_ms.unwrap_or(0);
+    life_ms < USEFUL_LIFE_MS && !view.has_run_for(newest.task, life_ms.saturating_add(monitor_ms))
 }
 
 /// Describes the exit of a worker that exits with 0 by design, if every slot has such a task or a serving one.

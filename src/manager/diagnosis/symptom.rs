@@ -1,5 +1,6 @@
 //! Finds why a slot has no serving task, or why its task is about to be replaced.
 
+use super::Flaw;
 use crate::orchestrator::boot_order::{self, Dependency, Hold};
 use crate::orchestrator::jobs::{self, Phase};
 use crate::orchestrator::probes::{self, Unanswered};
@@ -68,16 +69,7 @@ pub(crate) enum Symptom<'a> {
         last: Option<&'a Task>,
         ago_ms: u64,
     },
-    /// Its node has these warnings about it.
-    Warned(String),
-    /// It runs without networks and ports, because its volume awaits a dump.
-    Isolated,
-    /// Its executor is unavailable, so nobody would see it end.
-    Unobserved {
-        reason: String,
-    },
-    /// Other nodes do not forward this published port to it.
-    PortNotAdmitted(u32),
+    Flaw(Flaw),
 }
 
 impl Symptom<'_> {
@@ -103,10 +95,7 @@ impl Symptom<'_> {
                 | Self::ServesUntilMove
                 | Self::Stopping { .. }
                 | Self::Restarted { .. }
-                | Self::Warned(_)
-                | Self::Isolated
-                | Self::Unobserved { .. }
-                | Self::PortNotAdmitted(_)
+                | Self::Flaw(_)
         )
     }
 }

@@ -115,13 +115,7 @@ pub(super) fn describe(view: &View<'_>, task: &Task, symptom: &Symptom<'_>) -> S
         &Symptom::Restarted { count, last, ago_ms } => {
             describe_restarts(&[Restart { task, count, ago_ms }], last.map(|last| ending(view, last)))
         }
-        Symptom::Warned(warnings) => format!("runs, but {warnings}"),
-        Symptom::Isolated => "is cut off from its clients until its dump is loaded".to_owned(),
-        Symptom::Unobserved { reason } => format!("may have ended unnoticed on {node}: {reason}"),
-        Symptom::PortNotAdmitted(port) => format!(
-            "gets no traffic on port {port}: node {node} does not connect from its address, so its --task-ports must lie \
-             within the default or those of a manager"
-        ),
+        Symptom::Flaw(flaw) => flaw.describe(node),
     }
 }
 

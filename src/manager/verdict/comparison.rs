@@ -224,9 +224,10 @@ const fn is_refusal(status: u16) -> bool {
 
 fn is_failing(facts: &ServiceFacts) -> bool {
     let summary = &facts.summary;
-    let is_down = facts.readiness.is_down && facts.readiness.routine_exit.is_none();
+    // A task that runs between two crashes is worth going back to, unless `has_just_crashed` says that it will not last.
+    let has_nothing_to_lose = facts.readiness.is_down && summary.running == 0 && facts.readiness.routine_exit.is_none();
     let update_state = summary.service.update_status.as_ref().map(|status| status.state);
     let is_paused = matches!(update_state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
         && summary.up_to_date < summary.desired;
-    is_down || is_paused || facts.readiness.has_just_crashed
+    has_nothing_to_lose || is_paused || facts.readiness.has_just_crashed
 }

@@ -105,13 +105,17 @@ fn describe(answer: WorkloadAnswer) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// Returns the verdict of a `skep up` that has written the service, if nothing changed for another minute.
-fn verdict(world: &World) -> String {
+fn facts(world: &World) -> ServiceFacts {
     let state = world.state();
     let summary = world.summary("a");
     let readiness = readiness::of(world.wall_ms(), &state, &summary.service);
     let tasks = world.tasks("a").iter().map(|task| task_summary(&state, task)).collect();
-    let facts = [ServiceFacts { summary, readiness, tasks }];
+    ServiceFacts { summary, readiness, tasks }
+}
+
+/// Returns the verdict of a `skep up` that has written the service, if nothing changed for another minute.
+fn verdict(world: &World) -> String {
+    let facts = [facts(world)];
     let targets = [Target { service: "a".to_owned(), goal: Goal::Update, written: Some(Revision(0)) }];
     let mut services = Services::new(Rules::UP);
     let mut judge = |now_ms| services.judge(now_ms, &targets, &facts, &mut Comparison::default());
@@ -287,6 +291,24 @@ fn a_new_task_that_refuses_its_route() {
     let Readings { why, verdict, viewers_why, page, .. } = read("route_refused", world);
     for reading in [why, verdict, viewers_why, page] {
         assert!(reading.contains("its route"), "{reading}");
+    }
+}
+
+/// A deploy that breaks a service is undone only if the service has not failed before.
+#[test]
+fn a_task_that_works_between_crashes_has_not_failed_before_a_deploy() {
+    for (life_ms, code, has_failed) in [(5 * MINUTE, 1, false), (20_000, 0, false), (20_000, 1, true)] {
+        let spec = one_replica().runs(Program::Exit { after_ms: life_ms, code }).publish(PublishMode::Ingress, 8080);
+        let mut world = swarm(&spec);
+        world.run(5 * life_ms);
+        world.run_watching(2 * life_ms, |world| {
+            let facts = facts(world);
+            if facts.summary.running == 1 {
+                let mut comparison = Comparison::default();
+                comparison.note_service(&facts, None);
+                assert_eq!(comparison.before.failing_services.contains("a"), has_failed, "{life_ms} ms, {code}");
+            }
+        });
     }
 }
 

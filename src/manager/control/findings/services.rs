@@ -6,7 +6,7 @@ use super::deploys;
 use super::round::{LastingFailure, Round, Timer, Verdict};
 use super::tracker::{ServiceHealth, ServiceTracker};
 use crate::control::workload::{explain, lost};
-use crate::diagnosis::{self, Diagnosis, serving_tasks};
+use crate::diagnosis::{self, Diagnosis, Outline, serving_tasks};
 use crate::records;
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
@@ -204,7 +204,8 @@ fn extend_summary(finding: &mut Finding, diagnosis: &Diagnosis<'_>) {
     if !is_about_tasks(finding.cause) {
         return;
     }
-    if let Some((count, outline)) = diagnosis.outlines().into_iter().find(|(count, _)| *count > 0) {
+    let explains = |(count, outline): &(u64, Outline)| *count > 0 && !matches!(outline, Outline::Flaw(_));
+    if let Some((count, outline)) = diagnosis.outlines().into_iter().find(explains) {
         let tasks = if count == 1 { "1 task".to_owned() } else { format!("each of {count} tasks") };
         finding.summary += &format!("; {tasks}: {outline}");
     }

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lost;
 use super::read::{node_name, short_name};
+use crate::allocator::TaskPorts;
 use crate::backup::standby;
 use crate::constraint::has_platform;
-use crate::diagnosis::{Condition, Diagnosis, Outline};
+use crate::diagnosis::{Condition, Diagnosis, Flaw, Outline, Symptom};
 use crate::https::judge;
 use crate::scheduler::Obstacle;
 use crate::settings::Settings;
@@ -119,7 +120,7 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explained {
     let status = &task.status;
     let node = node_name(state, task.node_id);
     let age = short_duration(now_ms.saturating_sub(status.applied_at.unwrap_or(status.timestamp).0));
-    let place = if node.is_empty() { node } else { format!(" on {node}") };
+    let place = if node.is_empty() { String::new() } else { format!(" on {node}") };
     let summary = format!("{}: {}{place} for {age}", short_name(task), status.state.name());
     let mut reasons = Reasons::default();
     if let Some(service) = task.service_id.and_then(|id| state.service(id)) {
@@ -131,13 +132,19 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explained {
         let is_related =
             |other: &Task| other.id == task.id || task.is_wanted() && other.slot_name() == task.slot_name();
         let mut diagnosis = Diagnosis::of(now_ms, state, service);
-        diagnosis.conditions.retain(|condition| matches!(condition, Condition::Task(other, _) if is_related(other)));
+        diagnosis.conditions.retain(|condition| match condition {
+            Condition::Task(_, Symptom::Flaw(_)) | Condition::Service(_) => false,
+            Condition::Task(other, _) => is_related(other),
+        });
         for (kind, other, text) in diagnosis.reasons() {
             reasons.add(kind, other, text);
         }
         for text in advice(state, now_ms, &diagnosis, [task].into_iter()) {
             reasons.add(ReasonKind::Obstacle, None, text);
         }
+    }
+    for flaw in Flaw::all(state, task, &TaskPorts::of(state)) {
+        reasons.add(ReasonKind::Obstacle, Some(task), flaw.describe(&node));
     }
     let is_down = task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.status.state == NodeState::Down);
     let is_silent = !task.is_wanted() && task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.is_silent());
