@@ -91,7 +91,9 @@ fn check(release: &str, slot_without_name: Option<&str>) {
     check_write(m2);
     // The leader runs deploys, and needs the new level for that. The stacks serve meanwhile.
     m1.until("sh -e /srv/stacks/serves.sh");
-    m1.sh("sh -e /srv/stacks/deploy.sh").refused(3, &["skep node rm --force"]);
+    if release != RELEASE_WITHOUT_STACKS {
+        m1.sh("sh -e /srv/stacks/deploy.sh").refused(3, &["skep node rm --force"]);
+    }
 
     start(m3);
     m1.until_eq(FEATURE_LEVEL, || level(m1));
@@ -210,3 +212,5 @@ fn archive(release: &str) -> PathBuf {
 const NO_TASK: &[&str] = &[];
 const PROGRAMS: [&str; 6] = ["haproxy", "openssl", "restic", "wg", "wireguard-go", "xz"];
 const PATIENCE: Duration = Duration::from_secs(120);
+
+const RELEASE_WITHOUT_STACKS: &str = "1acec49";
