@@ -309,7 +309,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     let program = if text.starts_with("skep") || is_help { "" } else { "skep: " };
     ui.notify(&failure.json(), Text::block(&format!("{program}{}", text.trim_end())));
     if let Some(hint) = habits::hint_for_command(arguments) {
-        ui.hint(&hint);
+        ui.hint(hint);
     }
     Exit::Usage
 }

@@ -24,9 +24,11 @@ pub(super) struct Placement {
 #[derive(Default)]
 pub(super) struct Placements {
     loads: OnceCell<Loads>,
-    /// Tasks that have the same spec version and assigned node, and no volume, have the same obstacles.
-    known: RefCell<BTreeMap<(Option<Revision>, Option<NodeId>), Placement>>,
+    known: RefCell<BTreeMap<SpecAndNode, Placement>>,
 }
+
+/// Tasks that have the same spec version and assigned node, and no volume, have the same obstacles.
+type SpecAndNode = (Option<Revision>, Option<NodeId>);
 
 impl Placements {
     pub fn of(&self, view: &View<'_>, task: &Task) -> Placement {

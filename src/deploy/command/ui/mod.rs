@@ -210,7 +210,7 @@ impl Ui {
 
     /// Tells a person the next step. JSON has no such lines.
     pub fn hint(&self, hint: &str) {
-        self.note(&format!("hint: {hint}"));
+        self.note(format!("hint: {hint}"));
     }
 
     /// Tells what nobody can tell later, before something is tried. In JSON it is an object with a `hint` alone.
