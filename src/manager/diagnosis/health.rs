@@ -10,10 +10,11 @@ pub use super::crashes::Crashes;
 use super::crashes::{entered_ms, is_periodic};
 use super::symptom::{self, Symptom};
 use crate::controller::Clock;
+use crate::orchestrator::first_start;
 use crate::orchestrator::jobs::{self, Phase};
 use crate::orchestrator::restart::{ended_by_itself, start_period_ms};
 use crate::orchestrator::view::{Entry, Slot, SlotKey, View};
-use crate::volumes;
+use crate::{settings, volumes};
 use skep_base::types::labels::DRAIN;
 use skep_base::types::object::{Service, Task, TaskState};
 use skep_base::types::workload::Convergence;
@@ -169,6 +170,11 @@ impl Survey<'_> {
         // The deadline is for the first start of a version, which may migrate data. A restart has only its start period.
         if task.status.state == TaskState::Starting && slot.newest().is_some_and(|it| it.record.restarts.count > 0) {
             return start_period_ms(task);
+        }
+        // A start period says how long a start may take. A deploy gives up on such a task too.
+        let has_used_its_time = task.is_left_unhealthy() && settings::start_period_ms(&task.spec).is_some();
+        if has_used_its_time && !first_start::may_be_migrating(&self.view, task) {
+            return 0;
         }
         let is_refused = task.status.state <= TaskState::Assigned && !task.status.error.is_empty();
         let is_starting = task.desired_state == TaskState::Running && !task.status.state.is_terminal() && !is_refused;

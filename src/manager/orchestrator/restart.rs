@@ -65,10 +65,16 @@ pub(crate) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
     Ok(record)
 }
 
-/// Whether the task's program has exited with 0 and is meant to. It would fail the monitor period of an update by doing so again.
+/// Returns whether the task's program may be meant to exit with 0, so that its successor would fail the monitor period of an
+/// update by doing so. Such a successor is not monitored, and the verdict of its deploy watches it instead.
+///
+/// A run that has failed does not show what the program is. It counts if nothing in a Compose project marks it as a server.
 pub(super) fn is_one_off(view: &View<'_>, last: &Entry<'_>) -> bool {
-    last.task.status.state == TaskState::Complete
-        && settings::restart_policy(&view.service.spec).condition != RestartCondition::Any
+    let spec = &view.service.spec;
+    let has_check = spec.task.container().is_some_and(|container| container.has_health_check());
+    let may_be_one_off = UP.of(&spec.annotations.labels) && !view.service.is_server() && !has_check;
+    let has_exited = last.task.status.state == TaskState::Complete || ended_by_itself(last) && may_be_one_off;
+    has_exited && settings::restart_policy(spec).condition != RestartCondition::Any
 }
 
 /// Returns whether a worker of `skep up` has exited with 0 and is restarted, as some do whenever their queue is empty.

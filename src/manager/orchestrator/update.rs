@@ -300,7 +300,8 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     let view = plan.view;
     let old = slot.wanted().next().map(|entry| entry.task);
     let stops_first = slot.running().is_none_or(|old| must_stop_first(view, old));
-    let is_one_off = old.is_none() && slot.newest().is_some_and(|last| restart::is_one_off(view, last));
+    let last_ended = slot.entries.iter().rfind(|entry| entry.task.status.state.is_terminal());
+    let is_one_off = slot.running().is_none() && last_ended.is_some_and(|last| restart::is_one_off(view, last));
     let is_monitored = cause == Cause::Update && view.is_updating() && !is_one_off;
     let monitored = if is_monitored { view.service.spec_version } else { None };
     let mut record = Record { replacement: Some((cause, view.now_ms)), monitored, ..Record::default() };

@@ -10,7 +10,7 @@ use super::{Comparison, Fault, Verdict};
 use crate::orchestrator::record::Record;
 use crate::settings;
 use skep_base::types::labels::{KEEPS_UNHEALTHY, STOPPED};
-use skep_base::types::object::{Service, ServiceMode, Task, TaskState};
+use skep_base::types::object::{RestartCondition, Service, ServiceMode, Task, TaskState};
 use skep_base::types::workload::https::visit::LASTING_MS;
 use skep_base::types::workload::readiness::Readiness;
 use skep_base::types::workload::{Convergence, TaskSummary};
@@ -418,9 +418,8 @@ impl Watch {
     fn phase_on_arrival(&self, now_ms: u64, facts: &ServiceFacts, rules: Rules, have_all_arrived: bool) -> Phase {
         let service = &facts.summary.service;
         let is_written = self.target.written.is_some();
-        // An update includes the monitor period.
-        let was_updated = self.target.written.is_some_and(|version| service.meta.version > version)
-            && service.update_status.is_some();
+        let was_updated =
+            self.target.written.is_some_and(|version| service.meta.version > version) && has_monitored_update(service);
         let is_server = !service.spec.mode.is_job() && facts.summary.running > 0;
         let is_unproven = is_server && !was_updated;
         let reported_ms = if is_written { now_ms + port_reports_ms(service, rules) } else { now_ms };
@@ -437,6 +436,15 @@ impl Watch {
         }
         Phase::Arrived { until_ms: reported_ms }
     }
+}
+
+/// Returns whether the service has had an update that included the monitor period. That of a one-shot service ends at once.
+fn has_monitored_update(service: &Service) -> bool {
+    let Some(status) = &service.update_status else { return false };
+    let (Some(started), Some(completed)) = (status.started_at, status.completed_at) else { return true };
+    let may_be_one_shot = settings::restart_policy(&service.spec).condition != RestartCondition::Any;
+    let monitor_ms = settings::update_config(service.spec.update).monitor_ms.unwrap_or(0);
+    !may_be_one_shot || completed.0.saturating_sub(started.0) >= monitor_ms
 }
 
 /// Returns how long the nodes get to report a published port that they cannot open.

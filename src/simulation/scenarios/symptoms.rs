@@ -312,4 +312,59 @@ fn a_task_that_works_between_crashes_has_not_failed_before_a_deploy() {
     }
 }
 
+#[test]
+fn a_task_that_is_unhealthy_after_its_start_period_is_down_at_once_unless_it_may_migrate_data() {
+    for (has_data, is_down) in [(false, true), (true, false)] {
+        let spec = of_project().runs(Program::NeverHealthy { after_ms: 4000 });
+        let spec = spec.container(|container| container.healthcheck.as_mut().unwrap().start_period_ms = 2000);
+        let mut world = swarm(&if has_data { spec.in_container().volume_of_shop("data") } else { spec });
+        world.run(5000);
+        let status = Readings::of(&mut world).status;
+        assert_eq!(status.contains("service a is down"), is_down, "{status}");
+    }
+}
+
+/// Writes `spec` as `skep up` would, and returns whether the verdict is good.
+fn deploy(world: &mut World, spec: &Spec) -> bool {
+    world.update(spec);
+    let written = world.summary("a").service.meta.version;
+    let targets = [Target { service: "a".to_owned(), goal: Goal::OwnUpdate(written), written: Some(written) }];
+    let mut services = Services::new(Rules::UP);
+    for _ in 0..300 {
+        match services.judge(world.now_ms, &targets, &[facts(world)], &mut Comparison::default()) {
+            Verdict::Good => return true,
+            Verdict::Failed(_) => return false,
+            Verdict::Watching | Verdict::Waiting { .. } => world.run(100),
+        }
+    }
+    panic!("no verdict: {:?}", world.why("a"));
+}
+
+#[test]
+fn a_release_of_a_one_shot_service_is_judged_by_its_exit_code_whatever_ran_before() {
+    for condition in [RestartCondition::None, RestartCondition::OnFailure] {
+        let release = |version: u8, code| {
+            let spec = of_project().label("skep.up", "true").env(&format!("V={version}"));
+            spec.runs(Program::Exit { after_ms: 2000, code }).restart(condition, 5000, 0)
+        };
+        let mut world = swarm(&release(1, 0));
+        assert!(!deploy(&mut world, &release(2, 1)));
+        assert!(deploy(&mut world, &release(3, 0)), "{:?}", world.why("a"));
+        assert!(!deploy(&mut world, &release(4, 1)));
+        if condition == RestartCondition::None {
+            // An undo leaves such a service stopped.
+            world.update(&release(3, 0).label("skep.stopped", "true"));
+            world.run(5000);
+        }
+        assert!(deploy(&mut world, &release(5, 0)), "{:?}", world.why("a"));
+    }
+}
+
+#[test]
+fn a_release_that_exits_in_place_of_a_running_worker_fails() {
+    let worker = of_project().label("skep.up", "true").restart(RestartCondition::None, 0, 0);
+    let mut world = swarm(&worker);
+    assert!(!deploy(&mut world, &worker.runs(Program::Exit { after_ms: 2000, code: 0 })));
+}
+
 const MINUTE: u64 = 60_000;
