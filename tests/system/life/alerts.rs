@@ -176,7 +176,11 @@ fn explanations(action: Action) -> Vec<Explanation> {
         Action::DeleteDatabase => vec![any(&["backup"]), tasks_of("db")],
         Action::RestoreDatabase => vec![tasks_of("db")],
         Action::MoveQueue => vec![tasks_of("queue")],
-        Action::DrainMachine(..) | Action::RetireMachine(_) => vec![tasks_of(""), second_site],
+        Action::DrainMachine(..) | Action::RetireMachine(_) => {
+            // A drain stops a scheduled run that has just begun on its node. That run has failed, and the alert must say so.
+            let stopped_run = Explanation { kinds: &["job-failed"], service: "shop_report" };
+            vec![tasks_of(""), second_site, stopped_run]
+        }
         Action::AwaitSuccessor | Action::CutLink | Action::CutPower(_) | Action::LoseMachine(_) => {
             vec![any(&["node-down", "majority-lost", "network", "flapping", "backup"]), tasks_of(""), second_site]
         }
