@@ -25,7 +25,9 @@ pub fn fail(order: &mut Order, failure: &JobFailure, expires_at: Option<Timestam
             placed.doubts += 1;
         }
         let is_lost = !matches!(failure.loss, Loss::Nothing | Loss::Doubt);
-        if is_lost || placed.doubts > MAX_DOUBTS {
+        // An authority may leave an order unfinished for good. A slow one gets some hours, because it would be as slow again.
+        let is_stuck = now.0.saturating_sub(placed.failing_since.get_or_insert(now).0) >= LONGEST_ORDER_MS;
+        if is_lost || is_stuck || placed.doubts > MAX_DOUBTS {
             order.placed = None;
         }
     }
@@ -177,6 +179,7 @@ fn allowed_at(order: &Order, limit: usize) -> Timestamp {
     Timestamp(oldest_counted.0 + HOUR_MS + 1)
 }
 
+const LONGEST_ORDER_MS: u64 = 6 * 3_600_000;
 /// How often an order is polled again after the authority has answered "not found" or "not ready". Giving up early
 /// could waste an issued certificate, and Let's Encrypt issues only five certificates for a name in a week.
 const MAX_DOUBTS: u32 = 6;

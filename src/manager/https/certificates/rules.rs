@@ -91,10 +91,11 @@ impl Rules for Order {
 
     fn redacted(self) -> Self {
         let Self { host, failures, failure, retry_at, verdict, failed_validations, settings_digest, placed } = self;
-        let placed = placed.map(|PlacedOrder { url, private_key: _, doubts }| PlacedOrder {
+        let placed = placed.map(|PlacedOrder { url, private_key: _, doubts, failing_since }| PlacedOrder {
             url,
             private_key: Sensitive::default(),
             doubts,
+            failing_since,
         });
         Self { host, failures, failure, retry_at, verdict, failed_validations, settings_digest, placed }
     }

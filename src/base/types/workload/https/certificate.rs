@@ -298,6 +298,9 @@ pub struct PlacedOrder {
     /// How many times the authority has answered "order not found" or "order not ready" for this order.
     #[serde(default)]
     pub doubts: u32,
+    /// When an attempt to finish this order has first failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<Timestamp>,
 }
 
 impl Record for Order {

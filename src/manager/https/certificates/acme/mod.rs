@@ -113,7 +113,7 @@ impl AcmeClient {
     pub fn place(&self, account: &AcmeAccount, host: &str, replaced: Option<&str>) -> Result<PlacedOrder, JobFailure> {
         let request = json!({ "identifiers": [{ "type": "dns", "value": host }] });
         let answer = Session::new(self, account)?.post_order(&request, replaced)?;
-        Ok(PlacedOrder { url: answer.location()?, private_key: site::generate_key(), doubts: 0 })
+        Ok(PlacedOrder { url: answer.location()?, private_key: site::generate_key(), ..PlacedOrder::default() })
     }
 
     /// Takes an order as far as it goes without waiting: answers its challenge, finalizes it, or downloads its

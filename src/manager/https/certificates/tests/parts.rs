@@ -20,7 +20,7 @@ use skep_base::types::workload::https::certificate::PlacedOrder;
 
 #[test]
 fn an_order_that_the_authority_does_not_find_is_kept_for_two_minutes() {
-    let placed = PlacedOrder { url: "1".to_owned(), private_key: site::generate_key(), doubts: 0 };
+    let placed = PlacedOrder { url: "1".to_owned(), private_key: site::generate_key(), ..PlacedOrder::default() };
     let mut order = Order { placed: Some(placed), ..Order::default() };
     let mut now = Timestamp(0);
     while order.placed.is_some() && now.0 < DAY {
@@ -28,6 +28,18 @@ fn an_order_that_the_authority_does_not_find_is_kept_for_two_minutes() {
         backoff::fail(&mut order, &ProblemDocument::default().of_request(404, None), None, now);
     }
     assert_eq!(now.0, 122_000);
+}
+
+#[test]
+fn an_order_that_never_finishes_is_given_up_after_some_hours() {
+    let placed = PlacedOrder { url: "1".to_owned(), private_key: site::generate_key(), ..PlacedOrder::default() };
+    let mut order = Order { placed: Some(placed), ..Order::default() };
+    let mut now = Timestamp(0);
+    while order.placed.is_some() && now.0 < DAY {
+        now = order.retry_at.unwrap_or(now);
+        backoff::fail(&mut order, &ProblemDocument::default().of_request(500, None), None, now);
+    }
+    assert!((DAY / 4..DAY / 2).contains(&now.0), "{now}");
 }
 
 #[test]

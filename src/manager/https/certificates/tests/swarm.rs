@@ -334,7 +334,11 @@ impl Outside {
             Job::Place { replaced, .. } => {
                 self.replacements += usize::from(replaced.is_some());
                 self.orders += 1;
-                JobOutcome::Placed(PlacedOrder { url: self.orders.to_string(), private_key: key(), doubts: 0 })
+                JobOutcome::Placed(PlacedOrder {
+                    url: self.orders.to_string(),
+                    private_key: key(),
+                    ..PlacedOrder::default()
+                })
             }
             Job::Advance { is_answered: false, .. } => JobOutcome::Pending { retry_after_ms: Some(SECOND) },
             Job::Advance { authority, host, .. } => match self.seen_by_authority.get(&host) {
