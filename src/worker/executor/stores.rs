@@ -77,13 +77,26 @@ pub fn docker_roots(data_dir: &Path) -> Vec<PathBuf> {
 /// The same for Podman.
 pub fn podman_root() -> PathBuf {
     let settings = fs::read_to_string("/etc/containers/storage.conf").unwrap_or_default();
-    graph_root(&settings).unwrap_or("/var/lib/containers/storage").into()
+    path_setting(&settings, "graphroot").unwrap_or("/var/lib/containers/storage").into()
 }
 
 /// Where the engine of the node's tasks may keep its data. It touches none of these directories.
 pub fn engine_roots(data_dir: &Path) -> Vec<PathBuf> {
     let usual = |_| DOCKER.iter().map(configured_root).chain([podman_root()]).collect();
-    fs::read_link(data_dir.join(ENGINE_ROOT_FILE)).map_or_else(usual, |root| vec![root])
+    let mut roots: Vec<_> = fs::read_link(data_dir.join(ENGINE_ROOT_FILE)).map_or_else(usual, |root| vec![root]);
+    if roots != [podman_root()] {
+        roots.push(containerd_root());
+    }
+    roots
+}
+
+/// From version 29 on, a new Docker keeps its images and the containers' layers here, whatever its `data-root` says
+/// (docker/cli issue 6645).
+fn containerd_root() -> PathBuf {
+    let settings = fs::read_to_string("/etc/containerd/config.toml").unwrap_or_default();
+    // Plugins have a `root` too, in tables of their own.
+    let top_level: Vec<&str> = settings.lines().take_while(|line| !line.trim_start().starts_with('[')).collect();
+    path_setting(&top_level.join("\n"), "root").unwrap_or("/var/lib/containerd").into()
 }
 
 fn configured_root((settings, default): &(&str, &str)) -> PathBuf {
@@ -126,8 +139,9 @@ fn remapped(root: &Path) -> Vec<PathBuf> {
     entries.filter(|entry| entry.file_name().to_str().is_some_and(is_ids)).map(|entry| entry.path()).collect()
 }
 
-fn graph_root(settings: &str) -> Option<&str> {
-    let value = settings.lines().find_map(|line| line.trim().strip_prefix("graphroot")?.trim().strip_prefix('='))?;
+/// Returns the absolute path that a key of a TOML file has.
+fn path_setting<'a>(settings: &'a str, key: &str) -> Option<&'a str> {
+    let value = settings.lines().find_map(|line| line.trim().strip_prefix(key)?.trim().strip_prefix('='))?;
     value.split(['"', '\'']).nth(1).filter(|path| path.starts_with('/'))
 }
 
@@ -173,7 +187,10 @@ mod tests {
 
     #[test]
     fn podmans_directory_is_not_read_from_a_comment() {
-        assert_eq!(graph_root("[storage]\n# graphroot = \"/old\"\n graphroot = \"/srv/a b\" # x\n"), Some("/srv/a b"));
-        assert_eq!(graph_root("[storage]\n#graphroot = \"/old\"\n"), None);
+        assert_eq!(
+            path_setting("[storage]\n# graphroot = \"/old\"\n graphroot = \"/srv/a b\" # x\n", "graphroot"),
+            Some("/srv/a b")
+        );
+        assert_eq!(path_setting("[storage]\n#graphroot = \"/old\"\n", "graphroot"), None);
     }
 }
