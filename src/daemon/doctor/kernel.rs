@@ -1,10 +1,12 @@
-//! Collects how full the kernel's tables are that a large swarm fills, and whether the machine needs a reboot.
+//! Collects how full the kernel's tables are that a large swarm fills, what it lacks, and whether the machine needs a reboot.
 
 use std::path::Path;
 
 use super::reboot::RebootNeed;
 use skep_base::sys::links;
+use skep_worker::executor::choice::ContainerKind;
 use skep_worker::network::driver::NetworksClient;
+use skep_worker::network::kernel::{self, Lack};
 use skep_worker::network::state::NetworkState;
 use skep_worker::shim::layout::Layout;
 
@@ -19,6 +21,8 @@ pub struct KernelFacts {
     /// The host's tracked connections. `None` unless the kernel tracks any.
     pub connections: Option<Table>,
     pub reboot: Option<RebootNeed>,
+    /// What the kernel lacks for the networks of containers. It is not tried on a node that runs none.
+    pub lacks: Vec<Lack>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +38,13 @@ impl KernelFacts {
             std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse().ok()
         };
         let connections = read("count").zip(read("max")).map(|(entries, limit)| Table { entries, limit });
+        let runs_containers = matches!(ContainerKind::load(dir), Some(ContainerKind::Builtin | ContainerKind::Engine));
         Self {
             neighbours: neighbours.map(|table| Table { entries: table.entries.into(), limit: table.limit.into() }),
             has_refused_neighbours: neighbours.is_some_and(|table| table.refusals > 0),
             neighbours_of_containers: neighbours_of(&NetworksClient::new(Layout::of(dir).network()).saved_state()),
             connections: connections.filter(|table| table.limit > 0),
+            lacks: if runs_containers { kernel::lacks() } else { Vec::new() },
             reboot: RebootNeed::find(Path::new("/"), &rustix::system::uname().release().to_string_lossy()),
         }
     }

@@ -82,7 +82,7 @@ pub fn attempt(program: &str, script: &str) {
     let _ = run_script(program, &["-force", "-batch", "-"], script);
 }
 
-/// Whether a chain exists and has a rule. `table` includes its family: `ip`, `ip6` or `inet`. It starts no program.
+/// Whether a chain exists and has a rule. `table` includes its family: `ip`, `ip6`, `bridge` or `inet`. It starts no program.
 pub fn has_chain(table: &str, chain: &str) -> bool {
     Netlink::netfilter().is_ok_and(|socket| has_chain_through(&socket, table, chain))
 }
@@ -93,6 +93,7 @@ pub fn has_chain_through(socket: &Netlink, table: &str, chain: &str) -> bool {
     let family = match family {
         "ip" => libc::NFPROTO_IPV4,
         "ip6" => libc::NFPROTO_IPV6,
+        "bridge" => libc::NFPROTO_BRIDGE,
         _ => libc::NFPROTO_INET,
     } as u8;
     let request =

@@ -29,6 +29,7 @@
 //! | `input` | finds the operator's rules of iptables or nftables that close a port |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
 //! | `driver` | the thread that makes `overlay`, `tunnel`, `sandbox` and `dns` match the `state`, and its client |
+//! | `kernel` | names what the kernel lacks for the other parts |
 //! | `paths` | tests with packets, for `skep doctor` and after a join, what the other parts have built |
 
 pub mod connections;
@@ -38,6 +39,7 @@ pub mod driver;
 pub mod files;
 pub mod firewall;
 pub mod input;
+pub mod kernel;
 pub mod name_files;
 pub mod node_list;
 pub mod overlay;

@@ -3,6 +3,7 @@
 use super::{Facts, Found, ok, warn};
 use crate::doctor::kernel::Table;
 use crate::doctor::reboot::RebootNeed;
+use skep_worker::network::kernel::Lack;
 
 /// Warns at half of the limit, where by default the kernel begins to drop entries that are still in use.
 pub(super) fn neighbours(facts: &Facts) -> Vec<Found> {
@@ -38,6 +39,15 @@ pub(super) fn connections(facts: &Facts) -> Vec<Found> {
         format!("{text}; beyond that, it drops new ones"),
         raise(&format!("net.netfilter.nf_conntrack_max={}", 4 * limit)),
     )
+}
+
+pub(super) fn features(facts: &Facts) -> Vec<Found> {
+    // A node works without an optional feature, and a daily warning about it could never be mended on WSL 2.
+    let describe = |lack: &Lack| match lack.feature.is_optional() {
+        true => ok(lack.to_string()),
+        false => warn(lack.to_string(), lack.feature.remedy()),
+    };
+    facts.kernel.lacks.iter().flat_map(describe).collect()
 }
 
 pub(super) fn reboot(facts: &Facts) -> Vec<Found> {

@@ -21,7 +21,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Scope, Check); 47] = [
+const CHECKS: [(&str, Scope, Check); 48] = [
     ("daemon", Scope::Node, daemon::daemon),
     ("stopped", Scope::Node, daemon::stopped),
     ("version", Scope::Node, daemon::version),
@@ -34,6 +34,7 @@ const CHECKS: [(&str, Scope, Check); 47] = [
     ("traffic", Scope::Node, daemon::traffic),
     ("paths", Scope::Node, paths::nodes),
     ("forwarding", Scope::Node, paths::forwarding),
+    ("kernel", Scope::Node, kernel::features),
     ("neighbours", Scope::Node, kernel::neighbours),
     ("conntrack", Scope::Node, kernel::connections),
     ("reboot", Scope::Node, kernel::reboot),

@@ -78,8 +78,8 @@ mod tests {
     fn an_error_names_the_command_that_failed() {
         let stderr = "Error: Unknown device type.\nCommand failed -:2\n";
         assert_eq!(explain("ip", "first\nlink add x\n", stderr), "`ip link add x` failed: Unknown device type");
-        let stderr = "/dev/stdin:1:1-9: Error: Operation not supported\nadd table bridge skep\n^^^\n";
-        assert_eq!(explain("nft", "", stderr), "`nft add table bridge skep` failed: Operation not supported");
+        let stderr = "/dev/stdin:1:1-9: Error: Operation not supported\nadd table netdev skep\n^^^\n";
+        assert_eq!(explain("nft", "", stderr), "`nft add table netdev skep` failed: Operation not supported");
     }
 
     #[test]

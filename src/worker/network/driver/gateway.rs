@@ -35,7 +35,8 @@ impl GatewayRules {
         }
         let wanted = published(state);
         for (namespace, addresses) in wanted.iter().filter(|(it, wanted)| self.containers.get(*it) != Some(wanted)) {
-            if let Err(error) = in_namespace(namespace, || nft(&port_rules(addresses)))
+            let load = || nft(&port_rules(addresses)).or_else(|_| nft(&blind_port_rules(addresses)));
+            if let Err(error) = in_namespace(namespace, load)
                 && is_namespace(namespace)
             {
                 warn!("published ports do not reach the overlay addresses in {}: {error}", namespace.display());
@@ -66,7 +67,7 @@ fn published(state: &NetworkState) -> BTreeMap<PathBuf, Vec<Ipv4Addr>> {
 /// packet as conntrack saw it, so the destination is restored first.
 ///
 /// A UDP flow is rejected until a socket takes it. Otherwise conntrack would keep it at the gateway address.
-fn port_rules(addresses: &[Ipv4Addr]) -> String {
+pub fn port_rules(addresses: &[Ipv4Addr]) -> String {
     let restore = "ip daddr set ct original ip daddr";
     let mut script = format!(
         "add table {TABLE}\n\
@@ -88,6 +89,20 @@ fn port_rules(addresses: &[Ipv4Addr]) -> String {
              add rule {TABLE} input {FROM_GATEWAY} meta l4proto udp ct state new socket transparent <= 1 accept\n\
              add rule {TABLE} input {FROM_GATEWAY} meta l4proto udp ct state new reject\n"
         )
+}
+
+/// For a kernel without `socket`, such as that of WSL 2. Each TCP connection goes to the first overlay address, where a program
+/// takes it that listens on its host name or on all addresses. A UDP socket on all addresses would answer from the wrong one.
+fn blind_port_rules(addresses: &[Ipv4Addr]) -> String {
+    let mut script = format!(
+        "add table {TABLE}\n\
+         flush table {TABLE}\n\
+         add chain {TABLE} prerouting {{ type nat hook prerouting priority -90; }}\n"
+    );
+    if let Some(address) = addresses.first() {
+        script += &format!("add rule {TABLE} prerouting {FROM_GATEWAY} meta l4proto tcp dnat to {address}\n");
+    }
+    script
 }
 
 /// The kernel only ever lowers the option.

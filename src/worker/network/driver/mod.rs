@@ -28,7 +28,7 @@ use skep_transport::client::connect_unix;
 mod container_mtus;
 mod cut_off;
 mod feed;
-mod gateway;
+pub(super) mod gateway;
 mod hosts;
 mod journal;
 mod preference;

@@ -42,6 +42,7 @@ mod coalescing;
 pub mod conntrack;
 pub mod names;
 mod plan;
+pub mod sample;
 mod sockets;
 #[cfg(test)]
 mod tests;
@@ -277,7 +278,7 @@ fn connect(plan: &OverlayPlan, node: NodeId) -> io::Result<()> {
     }
     let label = if plan.is_encrypted { format!("link set dev {vxlan} alias {alias}\n") } else { String::new() };
     in_namespace(&path, || {
-        nft(&plan.bridge_filter())?;
+        nft(&plan.link_filter())?;
         net::ip(&format!("{label}link set dev {vxlan} master {BRIDGE} up\n"))
     })
 }
@@ -302,7 +303,11 @@ fn update(plan: &OverlayPlan, before: Option<&OverlayPlan>, sockets: &mut Socket
             .context("cannot load the virtual addresses into nftables")?;
     }
     if before.is_none() {
-        run(nft, plan.bridge_filter() + &plan.balancer_hooks())?;
+        run(nft, plan.link_filter() + &plan.balancer_hooks())?;
+        // 0.8.0 had the filter of the links in this table.
+        if net::has_chain_through(&sockets.netfilter, FORMER_FILTER, "input") {
+            let _ = run(nft, format!("delete table {FORMER_FILTER}\n"));
+        }
         if plan.is_encrypted {
             coalescing::enable(&plan.names);
         }
@@ -331,3 +336,5 @@ fn destroy(names: &Names) -> io::Result<()> {
     net::attempt("ip", &format!("link delete dev {}\n", names.patch()));
     net::ip(&format!("netns delete {}\n", names.namespace()))
 }
+
+const FORMER_FILTER: &str = "bridge skep";

@@ -98,6 +98,27 @@ impl OverlayPlan {
         })
     }
 
+    /// Returns the plan of an encrypted overlay with one service, which is never built.
+    pub fn sample() -> Self {
+        let address = |last| Ipv4Addr::new(10, 0, 0, last);
+        Self {
+            names: Names::new(NodeId(0), ObjectId(0)),
+            has_engine: false,
+            mtu: ETHERNET_MTU,
+            container_mtu: ETHERNET_MTU,
+            backends: [(address(2), [address(3), address(4)].into())].into(),
+            is_encrypted: true,
+            vxlan_id: 1,
+            address: address(1),
+            prefix_len: 24,
+            source: Ipv4Addr::UNSPECIFIED.into(),
+            peers: BTreeSet::new(),
+            nodes: BTreeMap::new(),
+            stopping: BTreeSet::new(),
+            holders: Holders::default(),
+        }
+    }
+
     /// Returns the plan of an overlay that differs from that of this plan only in its endpoints.
     pub fn with_endpoints(&self, overlay: &Overlay) -> Self {
         Self {
@@ -189,19 +210,28 @@ impl OverlayPlan {
         format!("skep,{},{}/{},{},{}", self.vxlan_id, self.address, self.prefix_len, self.source, self.mtu)
     }
 
-    /// For `nft` in the namespace. Every node has every virtual address, and answers only its own containers for it.
+    /// For `nft` in the namespace. Every node has every virtual address, and answers only its own containers for it. The
+    /// requests of other nodes must still reach those containers, so they are marked, and dropped only on their way to this
+    /// namespace itself. The family `bridge` could do that in one rule, but the kernel of WSL 2 lacks it.
     ///
     /// Any process of the host can send a broadcast through an engine's bridge, but only with an address of the host.
-    pub fn bridge_filter(&self) -> String {
-        let rule = format!("iifname \"{}\" arp daddr ip != {} drop", self.names.vxlan(), self.address);
-        let subnet = ipnet::Ipv4Net::new(self.address, self.prefix_len).unwrap_or_default().trunc();
-        let foreign = format!("iifname \"patch\" ether daddr & {GROUP_BIT} == {GROUP_BIT} ip saddr != {subnet} drop");
-        let rules: Vec<_> = self.is_encrypted.then_some(foreign).into_iter().collect();
-        let chains = [
-            Chain { name: "input", hook: "filter hook input priority 0", rules: vec![rule] },
-            Chain { name: "prerouting", hook: "filter hook prerouting priority 0", rules },
-        ];
-        table("bridge skep", &chains)
+    ///
+    /// A chain of the family `netdev` belongs to its link, so this must be loaded again for a new VXLAN device.
+    pub fn link_filter(&self) -> String {
+        let ingress = |link: &str, rule: &str| {
+            format!(
+                "add chain {LINKS_TABLE} {link} {{ type filter hook ingress device \"{link}\" priority 0; }}\n\
+                 add rule {LINKS_TABLE} {link} {rule}\n"
+            )
+        };
+        let mut script = format!("add table {LINKS_TABLE}\ndelete table {LINKS_TABLE}\nadd table {LINKS_TABLE}\n");
+        script += &ingress(&self.names.vxlan(), &format!("ether type arp meta mark set {REMOTE_MARK}"));
+        if self.is_encrypted {
+            let subnet = ipnet::Ipv4Net::new(self.address, self.prefix_len).unwrap_or_default().trunc();
+            script += &ingress("patch", &format!("ether daddr & {GROUP_BIT} == {GROUP_BIT} ip saddr != {subnet} drop"));
+        }
+        let rule = format!("meta mark {REMOTE_MARK} arp daddr ip != {} drop", self.address);
+        script + &table("arp skep", &[Chain { name: "input", hook: "filter hook input priority 0", rules: vec![rule] }])
     }
 
     /// For `nft` in the namespace, once `balancer` has made its chain and its set. The source is rewritten so that answers come
@@ -426,6 +456,9 @@ pub const TUNNEL_VXLAN_PORT: u16 = tunnel::DEFAULT_PORT;
 /// Both ends of the notices of `departures`, at the nodes' own addresses on the overlay. RFC 4727 keeps it for experiments.
 pub const NOTICE_PORT: u16 = 1021;
 pub const TUNNEL_TABLE: &str = "ip skep";
+const LINKS_TABLE: &str = "netdev skep";
+/// Marks an ARP packet of another node. The kernel clears a mark between namespaces, so no container sees or sets it.
+const REMOTE_MARK: u32 = 1;
 /// Set in the MAC address of a broadcast or multicast.
 const GROUP_BIT: &str = "01:00:00:00:00:00";
 /// The default MTU assumes no more, because other nodes may lack this node's jumbo frames.

@@ -35,8 +35,8 @@ mod legacy;
 mod links;
 mod offload;
 pub mod passage;
-mod requests;
-mod rules;
+pub mod requests;
+pub(super) mod rules;
 pub mod trial;
 
 use host::Host;

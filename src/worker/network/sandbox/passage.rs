@@ -106,9 +106,24 @@ fn iptables_changes(prefix: &str, chain: &str, is_wanted: bool) -> Vec<String> {
 
 fn set_firewalld(node: NodeId, is_wanted: bool) -> io::Result<()> {
     let prefix = gateway_prefix(node);
-    if !needs_firewalld_change(&prefix, &firewalld_rules(), is_wanted) {
-        return Ok(());
+    if needs_firewalld_change(&prefix, &firewalld_rules(), is_wanted) {
+        bind_to_zone(&prefix, is_wanted)
+    } else {
+        Ok(())
     }
+}
+
+/// Makes firewalld, if it runs, trust the links whose names begin with `prefix`, or cease to.
+pub fn set_trusted(prefix: &str, is_wanted: bool) -> io::Result<()> {
+    let rules = firewalld_rules();
+    if rules.is_empty() || is_bound(&rules, prefix) == is_wanted { Ok(()) } else { bind_to_zone(prefix, is_wanted) }
+}
+
+fn is_bound(rules: &str, prefix: &str) -> bool {
+    rules.contains(&format!("iifname \"{prefix}*\""))
+}
+
+fn bind_to_zone(prefix: &str, is_wanted: bool) -> io::Result<()> {
     let verb = if is_wanted { "add" } else { "remove" };
     let links = format!("{prefix}+");
     // On a small board `firewall-cmd` can need longer than the patience just to start.
@@ -127,8 +142,8 @@ fn firewalld_rules() -> String {
 
 /// An operator who has bound `skg+` to a zone has decided what containers may do.
 fn needs_firewalld_change(prefix: &str, rules: &str, is_wanted: bool) -> bool {
-    let is_bound = |prefix: &str| rules.contains(&format!("iifname \"{prefix}*\""));
-    if is_wanted { !rules.is_empty() && !is_bound(prefix) && !is_bound(GATEWAY_PREFIX) } else { is_bound(prefix) }
+    let has = |prefix: &str| is_bound(rules, prefix);
+    if is_wanted { !rules.is_empty() && !has(prefix) && !has(GATEWAY_PREFIX) } else { has(prefix) }
 }
 
 /// The chains of other programs that see forwarded IPv4 packets. `nft` parses its arguments, so odd names are left out.
