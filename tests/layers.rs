@@ -34,6 +34,7 @@ const LAYERED: &[&str] = &[
     "daemon/setup",
     "cli",
     "cli/workload",
+    "cli/local",
     "cli/recovery",
     "cli/swarm",
     "cli/swarm/backup",

@@ -10,7 +10,7 @@ use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::bench_args::BenchCommand;
-use super::local::LocalCommand;
+use super::local_args::LocalCommand;
 use super::recovery_args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
 use super::swarm::alerts::AlertCommand;
 use super::swarm::ca::CaCommand;

@@ -36,7 +36,8 @@
 //! | `bench_args` | the flags of `bench` |
 //! | `recovery` | `backup restore`, `recover`, `wal`, `snapshot`, `debug` |
 //! | `bench` | `bench` |
-//! | `local` | `local`, and its shell script |
+//! | `local_args` | the flags of `local` |
+//! | `local` | `local` |
 //! | `help` | the screens of `--help`, with their examples |
 //! | `label_help` | `skep help labels` |
 //! | `grammar` | the list of commands |
@@ -75,7 +76,9 @@ mod habits;
 mod help;
 mod keys;
 mod label_help;
+#[cfg(node)]
 mod local;
+mod local_args;
 mod no_node;
 #[cfg(node)]
 mod recovery;
@@ -135,6 +138,8 @@ pub fn main() -> ExitCode {
     let session = match &cli.command {
         Command::Exec(args) => Some(exec::run(&cli.common, args, ui)),
         Command::Service(ServiceCommand::Run(args)) => Some(workload::reach::run::run(&cli.common, args, ui)),
+        #[cfg(node)]
+        Command::Local(command) => Some(local::run(command, ui)),
         _ => None,
     };
     if let Some(ended) = session {
@@ -163,7 +168,7 @@ fn dispatch(Cli { common, command }: &Cli, ui: &Ui) -> Result<Exit, CommandError
         require_local(common)?;
     }
     let ended = match command {
-        Command::Exec(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
+        Command::Exec(_) | Command::Local(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
         Command::Cp(args) => workload::reach::copy::run(common, args, ui),
         Command::PortForward(args) => connected(&|context| workload::reach::forward::run(context, args)),
         Command::Top(args) => connected(&|context| workload::reach::top::run(context, args)),
@@ -226,13 +231,6 @@ fn dispatch(Cli { common, command }: &Cli, ui: &Ui) -> Result<Exit, CommandError
         }
         Command::Extension(command) => connected(&|context| swarm::resources::extension(context, command)),
 
-        Command::Local(command) => {
-            #[cfg(node)]
-            if matches!(command, local::LocalCommand::Up { .. }) {
-                skep_daemon::install::offer_haproxy(ui);
-            }
-            Err(local::run(command, ui))
-        }
         Command::Context(command) => swarm::contexts::run(common, command, ui),
         Command::Completions { shell } => completions(*shell, ui),
         Command::Version => version(ui),

@@ -8,7 +8,7 @@ use crate::command::context::CommandContext;
 use crate::command::port_warnings::{PortChange, warn_of_ports};
 use crate::command::protections::{self, Consent};
 use crate::stack::{
-    Action, Condition, DeployOptions, DeployPlan, Loss, LossKind, ProjectInputs, Stack, Step, name_list,
+    Action, Condition, DeployOptions, DeployPlan, Loss, LossKind, ProjectInputs, Stack, Step, Vantage, name_list,
 };
 use skep_base::types::Kind;
 use skep_base::types::workload::inputs::DeployInputs;
@@ -29,7 +29,13 @@ pub fn make_plan(
         prunes: options.prunes,
         recreates: options.recreates,
         skips_silent_nodes: options.skips_silent_nodes,
-        is_local: !context.is_remote(),
+        vantage: if context.has_separate_machines() {
+            Vantage::HostOfMachines
+        } else if context.is_remote() {
+            Vantage::Remote
+        } else {
+            Vantage::Node
+        },
     };
     let mut plan = with_warnings(&context.ui.clone(), |warnings| {
         let planned = swarm(context).plan_deploy(stack, plan_options, warnings);

@@ -122,16 +122,25 @@ impl CommandContext {
 
     /// Returns whether the swarm is a cluster of `skep local` on this machine.
     pub fn is_local_cluster(&self) -> bool {
+        self.local_cluster_settings().is_some()
+    }
+
+    /// Returns whether the swarm is such a cluster, and each of its machines has its own `/srv/skep`.
+    pub fn has_separate_machines(&self) -> bool {
+        self.local_cluster_settings().is_some_and(|settings| settings.join(SEPARATE_DATA_FILE).exists())
+    }
+
+    /// Returns the directory `cluster.d` of the local cluster that the command talks to.
+    fn local_cluster_settings(&self) -> Option<PathBuf> {
         let Some(selected) = &self.selected else {
             // The control socket of a node is at `NODE/data/skep.sock` in the cluster's directory.
-            return !self.is_remote()
-                && self.socket.ancestors().nth(3).is_some_and(|dir| dir.join("cluster.d").is_dir());
+            let settings = self.socket.ancestors().nth(3)?.join("cluster.d");
+            return (!self.is_remote() && settings.is_dir()).then_some(settings);
         };
-        let dir = std::env::var_os("SKEP_CLUSTER_DIR").map(PathBuf::from).or_else(default_cluster_dir);
-        let Some(Ok(line)) = dir.map(|dir| std::fs::read_to_string(dir.join("cluster.d/context"))) else {
-            return false;
-        };
-        remote::Context::from_line(line.trim()).is_ok_and(|local| local.swarm == selected.context.swarm)
+        let dir = std::env::var_os("SKEP_CLUSTER_DIR").map(PathBuf::from).or_else(default_cluster_dir)?;
+        let line = std::fs::read_to_string(dir.join("cluster.d/context")).ok()?;
+        let local = remote::Context::from_line(line.trim()).ok()?;
+        (local.swarm == selected.context.swarm).then(|| dir.join("cluster.d"))
     }
 
     /// Asks before a change that only an admin may make. Another user is not asked: the manager refuses the change, and
@@ -201,6 +210,9 @@ fn suggest_local_cluster(common: &Common, socket: &Path, error: ClientError) -> 
     }
     failure
 }
+
+/// The mark, in a local cluster's `cluster.d`, that each of its machines has its own `/srv/skep`.
+pub const SEPARATE_DATA_FILE: &str = "separate-data";
 
 /// Returns the directory in which `skep local` keeps its cluster by default.
 fn default_cluster_dir() -> Option<PathBuf> {

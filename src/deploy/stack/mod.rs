@@ -87,7 +87,7 @@ use project::check_service_count;
 pub use project::{Destination, Project};
 pub use rollback_plan::Rollback;
 pub use step::{Action, Change, Step};
-pub use storage::{MountRow, MountState, NODE_CONSTRAINT, StoragePlan};
+pub use storage::{MountRow, MountState, NODE_CONSTRAINT, StoragePlan, Vantage};
 pub use swarm::{DeployOptions, Swarm, stack_labels};
 pub use variables::{read_credentials, read_dotenv};
 

@@ -8,7 +8,7 @@ use super::images::placement;
 use super::node::Warnings;
 use super::plan::{DeployPlan, Existing, StoredData};
 use super::step::{Operation, Step};
-use super::storage::{self, Facts, ImageFindings, KeptData, Origin, StoragePlan};
+use super::storage::{self, Facts, ImageFindings, KeptData, Origin, StoragePlan, Vantage};
 use super::travel_advice::{self, Unsent};
 use super::{NAMESPACE_LABEL, Stack, jobs, misplaced_labels, role, travel, up_defaults};
 use skep_base::sys::order::Order as _;
@@ -43,8 +43,7 @@ pub struct DeployOptions {
     pub recreates: bool,
     /// Whether to claim a volume or path although some node does not answer (`--skip-silent-nodes`).
     pub skips_silent_nodes: bool,
-    /// Whether the client is connected to a control socket on its own machine.
-    pub is_local: bool,
+    pub vantage: Vantage,
 }
 
 /// The information that is gathered for a deploy before its steps are planned.
@@ -127,7 +126,7 @@ impl Swarm<'_> {
 
         // Turn small read-only mounts into secrets, and the other relative paths into paths on the nodes.
         let unsent = travel::pack(stack, &existing.services, warnings);
-        let origin = Origin { is_deployer, is_local: options.is_local };
+        let origin = Origin { is_deployer, vantage: options.vantage };
         let kept_data = self.keep_data(stack, &existing.services, origin, warnings)?;
 
         // `travel::pack` has just added secrets to the stack. The stored secrets are read after that, so that the

@@ -27,6 +27,8 @@ pub struct Facts {
     pub is_here_arbitrary: bool,
     /// Whether the client runs on a node of the swarm, so that a task can mount the client's project directory.
     pub is_on_node: bool,
+    /// Whether the nodes are taken not to have the project directory, so that nobody asks them about it.
+    pub ignores_checkout: bool,
     /// All nodes, sorted by hostname.
     pub nodes: Vec<Node>,
     /// Whether the client acts as a deployer, who is a user with the right to change only certain stacks.

@@ -27,8 +27,18 @@ pub struct KeptData {
 pub struct Origin {
     /// Whether the client acts as a deployer, who is a user with the right to change only certain stacks.
     pub is_deployer: bool,
-    /// Whether the client is connected to a control socket on its own machine.
-    pub is_local: bool,
+    pub vantage: Vantage,
+}
+
+/// Where the client runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vantage {
+    /// It is connected to a control socket on its own machine.
+    Node,
+    /// It reaches the swarm over the network, although it may still be on a node.
+    Remote,
+    /// It is on the host of a local cluster. The machines see its files, but stand for servers that do not have them.
+    HostOfMachines,
 }
 
 impl Swarm<'_> {
@@ -62,7 +72,12 @@ impl Swarm<'_> {
         let client_hostname = system.nodename().to_string_lossy();
         let has_hostname_of_node = facts.nodes.iter().any(|node| node.description.hostname == client_hostname);
         // A Mac is never a node, although its virtual machine may have the same name.
-        facts.is_on_node = origin.is_local || (cfg!(node) && has_hostname_of_node);
+        facts.is_on_node = match origin.vantage {
+            Vantage::Node => true,
+            Vantage::Remote => cfg!(node) && has_hostname_of_node,
+            Vantage::HostOfMachines => false,
+        };
+        facts.ignores_checkout = origin.vantage == Vantage::HostOfMachines;
         facts.is_of_deployer = origin.is_deployer;
         Ok(facts)
     }

@@ -39,6 +39,7 @@ mod unnamed;
 mod versions;
 
 pub(super) use facts::Facts;
+pub use keeping::Vantage;
 pub(super) use keeping::{KeptData, Origin};
 pub(super) use owners::DIRECTORY_LABEL;
 pub use rows::{MountRow, MountState};

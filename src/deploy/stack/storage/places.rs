@@ -93,7 +93,9 @@ impl<'a> Placer<'a> {
                 continue;
             }
             // Ask about the path in the project directory, and about any path that earlier deploys have used.
-            names.insert(self.claim_name(usage.checkout));
+            if !self.facts.ignores_checkout {
+                names.insert(self.claim_name(usage.checkout));
+            }
             if let Some(former_path) = former_path {
                 if !self.is_in_use(&former_path) {
                     is_anywhere = true;
