@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use crate::frame::{Host, IMAGE, Image, Lan, run_alone};
+use crate::frame::{Host, IMAGE, Image, Lan, eventually, run_alone};
+use crate::kernels::{LACKS_OF_WSL, refuse_in_nft};
+use crate::needs;
 use crate::page::{Step, parse};
 
 const PAGE: &str = include_str!("../../docs/guides/local-cluster.md");
-const PROGRAMS: &[&str] = &["haproxy", "iptables", "setpriv"];
+pub const PROGRAMS: &[&str] = &["haproxy", "iptables", "setpriv"];
 
-/// A host with the firewall of Docker, and the resolv.conf of systemd-resolved.
+/// A host with the firewall of Docker, the resolv.conf of systemd-resolved, and the kernel of WSL 2.
 fn laptop(lan: &Lan) -> Host {
     let mut host = lan.host("laptop");
     host.patience = Duration::from_secs(330);
@@ -18,14 +20,66 @@ fn laptop(lan: &Lan) -> Host {
              echo nameserver 127.0.0.53 >/run/systemd/resolve/stub-resolv.conf
              ln -s ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf")
         .ok();
+    refuse_in_nft(&host, LACKS_OF_WSL);
     host
 }
 
 /// Returns all that a cluster may change on the host.
-fn settings(host: &Host) -> String {
-    host.sh("ip -o link | cut -d: -f2; ip -4 route; nft -s list ruleset; cut -d' ' -f5 /proc/self/mountinfo; ls -A /run
+pub fn settings(host: &Host) -> String {
+    host.sh("ip -o link | cut -d: -f2; ip -4 route; nft -s list ruleset; cut -d' ' -f5 /proc/self/mountinfo; ls -A /run /srv
              grep -r . /proc/sys/net/ipv4/conf; pgrep -l 'skep|haproxy|unshare|sleep' || true")
         .ok()
+}
+
+#[test]
+fn each_machine_has_its_own_data_and_a_frozen_one_goes_on_or_is_wiped() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let host = laptop(&lan);
+    let before = settings(&host);
+    host.skep("local up --no-example").ok();
+    let clock = "sh -c 'while echo $SKEP_NODE_NAME >>/srv/skep/ticks; do sleep 0.1; done'";
+    let create = "service create -q --name clock --mode global --user 0 --stop-signal KILL host";
+    host.sh(&format!("eval \"$(skep local env)\"; skep {create} {clock}")).ok();
+    let ticks = |node: &str| format!(".local/state/skep-local/{node}/srv/ticks");
+    for node in ["m1", "m2", "m3"] {
+        assert_eq!(host.until(&format!("sort -u {} | grep .", ticks(node))), node);
+    }
+    assert_eq!(host.sh("ls -A /srv/skep").ok(), "");
+
+    let leader = host.skep("local leader").ok();
+    let count = || host.sh(&format!("wc -l <{}", ticks(&leader))).ok();
+    host.skep(&format!("local freeze {leader}")).ok();
+    let frozen_at = count();
+    host.until(&format!("new=$(skep local leader); [ $new != {leader} ]"));
+    assert!(host.skep("local status").ok().contains(" frozen "));
+    assert_eq!(count(), frozen_at);
+    host.skep("local heal").ok();
+    eventually("the task goes on", || (count() != frozen_at).then_some(()));
+
+    host.skep("local freeze m1").ok();
+    host.skep("local freeze m2").ok();
+    host.skep("local crash m2").ok();
+    host.skep("local start m2").ok();
+    host.skep("local down --wipe").ok();
+    assert_eq!(settings(&host), before);
+    host.sh("[ ! -e .local/state/skep-local ]").ok();
+}
+
+#[test]
+fn up_names_a_firewall_between_the_machines_and_starts_no_node() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let has_bridge_filter = std::path::Path::new("/proc/sys/net/bridge").exists();
+    if !needs::condition(has_bridge_filter, "the module br_netfilter") {
+        return;
+    }
+    let host = laptop(&lan);
+    host.sh("sysctl -qw net.bridge.bridge-nf-call-iptables=1
+             nft 'table inet own { chain passing { type filter hook forward priority 0; policy drop; }; }'")
+        .ok();
+    let before = settings(&host);
+    let up = host.skep("local up");
+    assert!(up.code == Some(3) && up.stderr.contains("passing"), "{up:?}");
+    assert_eq!(settings(&host), before);
 }
 
 #[test]
@@ -71,7 +125,7 @@ fn faults_end_with_a_whole_cluster_and_with_7_if_a_service_is_lost() {
     let interrupted = host.sh("timeout --preserve-status -s INT 4 skep local faults");
     assert!(interrupted.code == Some(130) && interrupted.stderr.contains("cut m1"), "{interrupted:?}");
     assert_eq!(host.skep("local status").ok().matches(" running ").count(), 3);
-    assert!(!host.sh("nft list tables").ok().contains("bridge"));
+    host.until("eval \"$(skep local env)\"; skep status | grep '3 voters, tolerates 1'");
     host.sh("! grep 'another skep process' .local/state/skep-local/m?/log").ok();
 
     let lost = host.skep("local faults --json");
@@ -131,7 +185,7 @@ fn down_takes_back_what_its_own_up_has_changed() {
     lan.serve_dns(lan.outside.address);
     let mut host = laptop(&lan);
     let before = settings(&host);
-    for delay in ["0.1", "0.2", "0.3", "0.4", "0.6", "0.9", "1.4", "2"] {
+    for delay in ["0.02", "0.05", "0.1", "0.15", "0.2", "0.3", "0.4", "0.6", "0.9", "1.4", "2"] {
         host.sh(&format!("timeout -s INT {delay} skep local up || true; skep local down --wipe")).ok();
         assert_eq!(settings(&host), before, "after {delay} s");
         host.sh("[ ! -e .local/state/skep-local ]").ok();

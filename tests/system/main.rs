@@ -56,6 +56,7 @@ mod install;
 mod isolation;
 mod jobs;
 mod journal;
+mod kernels;
 mod leaderless;
 mod life;
 mod liveness;
