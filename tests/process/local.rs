@@ -97,6 +97,16 @@ fn a_wipe_spares_the_users_files_and_a_node_whose_process_it_cannot_see() {
 }
 
 #[test]
+fn a_directory_behind_a_link_takes_a_new_cluster_after_a_wipe() {
+    let cluster = Cluster::up("1");
+    let link = cluster.dir.with_file_name("link");
+    std::os::unix::fs::symlink(&cluster.dir, &link).unwrap();
+    local_in(&link, "down --wipe").ok();
+    local_in(&link, "up 1 --no-example").ok();
+    assert_eq!(cluster.running("name"), ["m1"]);
+}
+
+#[test]
 fn up_starts_the_nodes_that_exist() {
     let cluster = Cluster::up("1 --workers 3");
     cluster.local("rm w1").ok();

@@ -197,12 +197,7 @@ fn the_readmes_first_ten_minutes() {
     let socket = format!("export SKEP_SOCKET={}\n", dir.join("m1/data/skep.sock").display());
     for setting in [cluster(&["env"]), socket] {
         let script = format!("{setting} {} up --dry-run", env!("CARGO_BIN_EXE_skep"));
-        let output = Command::new("sh")
-            .args(["-c", &script])
-            .env("SKEP_CLUSTER_DIR", &dir)
-            .current_dir(&project)
-            .output()
-            .unwrap();
+        let output = Command::new("sh").args(["-c", &script]).current_dir(&project).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     }
     let pids = |node: &str| -> Vec<u64> {

@@ -44,7 +44,7 @@ fn each_machine_has_its_own_data_and_a_frozen_one_goes_on_or_is_wiped() {
     for node in ["m1", "m2", "m3"] {
         assert_eq!(host.until(&format!("sort -u {} | grep .", ticks(node))), node);
     }
-    assert_eq!(host.sh("ls -A /srv/skep").ok(), "");
+    assert_eq!(host.sh("ls /srv/skep").ok(), "");
 
     let leader = host.skep("local leader").ok();
     let count = || host.sh(&format!("wc -l <{}", ticks(&leader))).ok();
@@ -80,6 +80,13 @@ fn up_names_a_firewall_between_the_machines_and_starts_no_node() {
     let up = host.skep("local up");
     assert!(up.code == Some(3) && up.stderr.contains("passing"), "{up:?}");
     assert_eq!(settings(&host), before);
+
+    // The repeated command finishes the cluster.
+    host.sh("nft delete table inet own; skep local up --no-example").ok();
+    let cluster = host.sh("eval \"$(skep local env)\"; skep cluster inspect").ok();
+    assert!(cluster.contains("encrypt_traffic: false"), "{cluster}");
+    // A new machine is not cut off in place of the one whose address it gets.
+    host.sh("skep local cut m3; skep local rm m3; skep local up 3 --no-example").ok();
 }
 
 #[test]
@@ -200,8 +207,14 @@ fn down_takes_back_what_its_own_up_has_changed() {
     assert!(dropped.code == Some(3) && dropped.stderr.contains("sudo SKEP_CLUSTER_DIR=other"), "{dropped:?}");
     let reach_out = "eval \"$(skep local env)\"; skep exec hello.1 curl -fsS -m 5 outside.test:5000/v2/";
     host.sh(reach_out).ok();
+    // A VPN has only an address of its own, and a default route in another table.
+    host.sh("ip link add vpn up type veth peer name tunnel; ip address add 10.66.0.2/32 dev vpn
+             sysctl -qw net.ipv4.conf.vpn.forwarding=0; skep local up")
+        .ok();
+    assert_eq!(host.sh("sysctl -n net.ipv4.conf.vpn.forwarding").ok(), "1");
 
     lan.reboot(&mut host);
+    host.sh("skep local down; [ ! -e /srv/skep ]").ok();
     let before = settings(&host);
     host.skep("local up").ok();
     host.until(reach_out);

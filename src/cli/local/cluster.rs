@@ -33,6 +33,8 @@ pub struct Cluster {
     pub ui: Ui,
     /// It has no symbolic link in it.
     pub dir: PathBuf,
+    /// The path of this program when it began. The kernel's link changes when an upgrade or a build replaces the file.
+    pub own_binary: PathBuf,
     /// The binary of the nodes.
     pub binary: PathBuf,
     /// Whether `scripts/cluster` has called. Scripts rely on its addresses 127.0.*.*, and it may run an old release.
@@ -63,12 +65,14 @@ impl Cluster {
         };
         let dir = resolved(&given_dir);
         let node_binary = variable("SKEP_CLUSTER_NODE_BIN").map(PathBuf::from);
+        let own_binary = env::current_exe().or_fail("cannot find skep's own binary")?;
         let cluster = Self {
             ui: ui.clone(),
             id: Digest::of(dir.as_os_str().as_bytes()).hex()[..6].to_owned(),
             dir,
             is_checkout: node_binary.is_some(),
-            binary: node_binary.map_or_else(env::current_exe, Ok).or_fail("cannot find skep's own binary")?,
+            binary: node_binary.unwrap_or_else(|| own_binary.clone()),
+            own_binary,
             sudo_uid,
             engine: variable("SKEP_ENGINE_SOCKET").unwrap_or_else(|| NO_ENGINE.to_owned()),
             given_dir,
@@ -111,7 +115,7 @@ impl Cluster {
 
     pub fn forget_settings(&self) {
         let names = ["subnet", "flags", "context", "context.flags", "https", "resolv.conf", "path/skep"];
-        for name in names.into_iter().chain([SEPARATE_DATA_FILE]) {
+        for name in names.into_iter().chain([NEW_FILE, SEPARATE_DATA_FILE]) {
             let _ = fs::remove_file(self.setting(name));
         }
     }
@@ -233,7 +237,7 @@ impl Cluster {
 
     /// Refuses the command if sudo has dropped the caller's `SKEP_CLUSTER_DIR`. It would act on another cluster, and might wipe it.
     fn check_sudo(&self) -> Done {
-        if self.sudo_uid.is_none() || self.is_checkout || variable(DIR_VARIABLE).is_some() {
+        if self.sudo_uid.is_none() || self.is_checkout || is_dir_named() {
             return Ok(());
         }
         let Some(parent) = getppid() else { return Ok(()) };
@@ -256,6 +260,11 @@ impl<T, E: Into<io::Error>> OrFail<T> for Result<T, E> {
     fn or_fail(self, attempted: &str) -> Done<T> {
         self.map_err(|error| Failure::internal(format!("{attempted}: {}", error.into())))
     }
+}
+
+/// Returns whether the user has named a directory in place of the default.
+pub fn is_dir_named() -> bool {
+    variable(DIR_VARIABLE).is_some()
 }
 
 pub fn is_root() -> bool {
@@ -335,11 +344,27 @@ fn resolved(path: &Path) -> PathBuf {
             real.pop();
         } else {
             real.push(component);
-            real = fs::canonicalize(&real).unwrap_or(real);
+            // A wipe removes the directory behind a link, and the cluster must keep its path.
+            let end = link_end(&real);
+            let in_real_parent = || Some(fs::canonicalize(end.parent()?).ok()?.join(end.file_name()?));
+            real = fs::canonicalize(&end).ok().or_else(in_real_parent).unwrap_or(end);
         }
     }
     real
 }
 
+/// Follows symbolic links to a path that does not exist.
+pub fn link_end(path: &Path) -> PathBuf {
+    let mut end = path.to_owned();
+    // The kernel gives up after as many links.
+    for _ in 0..40 {
+        let Ok(target) = fs::read_link(&end) else { break };
+        end.set_file_name(target);
+    }
+    end
+}
+
+/// The mark of a cluster of machines whose first `up` has not finished.
+pub const NEW_FILE: &str = "new";
 pub const NO_ENGINE: &str = "none";
 const DIR_VARIABLE: &str = "SKEP_CLUSTER_DIR";

@@ -116,6 +116,8 @@ pub fn remove(node: &Node<'_>) -> Done {
     }
     stopping::stop_nodes(std::slice::from_ref(node))?;
     stopping::delete(node)?;
+    // The others may have dropped its frames, and a new machine would get the same address.
+    partitions::load_all(cluster)?;
     if cluster.setting("context").exists() {
         context::renew(&manager)?;
     }

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::{env, fs};
 
-use super::cluster::{Cluster, Done, OrFail as _, quoted, read_line, write_line, write_secret_line};
+use super::cluster::{Cluster, Done, OrFail as _, is_dir_named, quoted, read_line, write_line, write_secret_line};
 use super::node::Node;
+use skep_deploy::command::context::CONTEXT_CLUSTER_VARIABLE;
 use skep_deploy::command::exit::{Failure, refusal};
 
 /// Gives the user `local` a new key, unless the one that it has works and names all managers.
@@ -47,7 +48,9 @@ pub fn shell_line(cluster: &Cluster) -> Done<String> {
         return Err(refusal("the cluster belongs to another user", format!("run `{} env`", cluster.as_root())));
     };
     let path = missing_path(cluster).map(|dir| format!(" PATH={}:\"$PATH\"", quoted(dir))).unwrap_or_default();
-    Ok(format!("unset SKEP_SOCKET SKEP_DATA_DIR; export{path} SKEP_CONTEXT={context}"))
+    let place =
+        if is_dir_named() { format!(" {CONTEXT_CLUSTER_VARIABLE}={}", quoted(&cluster.dir)) } else { String::new() };
+    Ok(format!("unset SKEP_SOCKET SKEP_DATA_DIR; export{path}{place} SKEP_CONTEXT={context}"))
 }
 
 /// Returns the directory to add to the `PATH`, if the binary is outside of it or has another name than `skep`.

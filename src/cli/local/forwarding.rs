@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::{fs, io};
 
 use ipnet::Ipv4Net;
@@ -20,8 +21,9 @@ use skep_worker::network::overlay::{Chain, set, table};
 pub fn begin(name: &str, subnet: Ipv4Net) -> io::Result<()> {
     let mut record = Record::read();
     let host_setting = setting("ip_forward");
-    let routed: BTreeSet<String> = links::routes()?.into_iter().map(|(link, _)| link).collect();
-    let mut closed: Vec<String> = routed.into_iter().filter(|link| link != "lo" && is_off(link)).collect();
+    let addressed = links::list()?.into_iter().filter(|link| link.addresses.iter().any(IpAddr::is_ipv4));
+    let mut closed: Vec<String> =
+        addressed.map(|link| link.ifname).filter(|link| link != "lo" && is_off(link)).collect();
     if is_off(DEFAULT) {
         if !record.has_changed_default() {
             record.open = all_links()?.into_iter().filter(|link| !is_off(link)).collect();

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 use ipnet::Ipv4Net;
 
@@ -68,6 +69,13 @@ pub fn connect(cluster: &Cluster) -> Done {
 pub fn disconnect(cluster: &Cluster) -> Done {
     let bridge = cluster.bridge();
     if !has_link(&bridge) {
+        // A reboot has removed all the rest.
+        if is_root() && cluster.has_machines() {
+            let _lock = lock()?;
+            if !has_other_cluster(&bridge)? {
+                remove_mount_point();
+            }
+        }
         return Ok(());
     }
     if !is_root() {
@@ -79,9 +87,7 @@ pub fn disconnect(cluster: &Cluster) -> Done {
     if let Err(error) = passage::set_trusted(&bridge, false) {
         cluster.ui.warn(&format!("firewalld still trusts the links {bridge}+, until its next reload: {error}"));
     }
-    let is_of_other_cluster =
-        |link: &links::Link| link.kind == "bridge" && link.ifname.starts_with("skl") && link.ifname != bridge;
-    if !links::list().or_fail("cannot list the links")?.iter().any(is_of_other_cluster) {
+    if !has_other_cluster(&bridge)? {
         forwarding::end().or_fail("cannot turn forwarding off again")?;
         remove_mount_point();
     }
@@ -89,6 +95,11 @@ pub fn disconnect(cluster: &Cluster) -> Done {
     remove_former_partitions(cluster);
     // The bridge goes last, because it tells a repeated `down` that something is left.
     net::ip(&format!("link delete {bridge}\n")).or_fail("cannot delete the cluster's bridge")
+}
+
+fn has_other_cluster(own_bridge: &str) -> Done<bool> {
+    let links = links::list().or_fail("cannot list the links")?;
+    Ok(links.iter().any(|link| link.kind == "bridge" && link.ifname.starts_with("skl") && link.ifname != own_bridge))
 }
 
 /// 0.8.0 has cut machines off in a table of the host.
@@ -176,20 +187,19 @@ fn iptables(program: &str, words: &str) -> io::Result<String> {
     programs::run(program, &["-w"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), "")
 }
 
-/// Creates the directory over which each machine mounts its own. A mark says that a cluster has made it.
+/// Creates the directory over which each machine mounts its own. A mark in it says that a cluster has made it, also after a reboot.
 fn make_mount_point() -> io::Result<()> {
     if !fs::exists(MANAGED_ROOT)? {
-        fs::write(MOUNT_POINT_MARK, "")?;
         fs::create_dir_all(MANAGED_ROOT)?;
+        fs::write(Path::new(MANAGED_ROOT).join(MOUNT_POINT_MARK), "`skep local down` removes this directory.\n")?;
     }
     Ok(())
 }
 
 /// The directory stays if somebody has put files into it.
 fn remove_mount_point() {
-    if fs::exists(MOUNT_POINT_MARK).unwrap_or(false) {
+    if fs::remove_file(Path::new(MANAGED_ROOT).join(MOUNT_POINT_MARK)).is_ok() {
         let _ = fs::remove_dir(MANAGED_ROOT);
-        let _ = fs::remove_file(MOUNT_POINT_MARK);
     }
 }
 
@@ -220,4 +230,4 @@ fn copy_name_servers(cluster: &Cluster) -> Done {
 pub const NETWORK_PROGRAMS: [(&str, &str); 2] = [("ip", "iproute2"), ("nft", "nftables")];
 /// The last number of the host's address.
 pub const GATEWAY: u8 = 254;
-const MOUNT_POINT_MARK: &str = "/run/skep-local.mount-point";
+const MOUNT_POINT_MARK: &str = ".used-by-skep-local";

@@ -19,7 +19,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use signal_hook::consts::SIGCHLD;
 use signal_hook::iterator::Signals;
 
-use super::cluster::{Done, OrFail as _, read_line};
+use super::cluster::{Done, OrFail as _, link_end, read_line};
 use super::host::{GATEWAY, mac};
 use super::node::Node;
 use super::processes::{in_parallel, kill_and_wait};
@@ -116,7 +116,7 @@ fn start_first_process(node: &Node<'_>) -> io::Result<i32> {
     let log = node.file("machine.log");
     let mut command = node.cluster.command("setsid");
     command.args(["--fork", "unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--mount-proc"]);
-    command.args(["--propagation", "slave"]).arg(std::env::current_exe()?).args(["local", "machine"]);
+    command.args(["--propagation", "slave"]).arg(&node.cluster.own_binary).args(["local", "machine"]);
     command.arg(node.cluster.dir.join(&node.name)).current_dir("/").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.stderr(File::create(&log)?).spawn().context("cannot run setsid")?;
     let output = child.stdout.take().expect("it is piped");
@@ -196,17 +196,6 @@ fn mount_name_servers(node: &Node<'_>, pid: i32) -> Done {
     };
     // The thread ends with the work, and takes its namespaces with it.
     in_parallel(&[()], |()| mount().or_fail(&format!("cannot give {} its name servers", node.name))).map(drop)
-}
-
-/// Follows symbolic links to a path that does not exist.
-fn link_end(path: &Path) -> PathBuf {
-    let mut end = path.to_owned();
-    // The kernel gives up after as many links.
-    for _ in 0..40 {
-        let Ok(target) = fs::read_link(&end) else { break };
-        end.set_file_name(target);
-    }
-    end
 }
 
 /// Removes the cgroups whose names begin with one of the `prefixes`, with all below them.

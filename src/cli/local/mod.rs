@@ -46,14 +46,19 @@ use skep_deploy::command::ui::Ui;
 /// Returns the exit code, also with a failure.
 pub fn run(command: &LocalCommand, ui: &Ui) -> Result<u8, (Failure, u8)> {
     let with_code = |failure: Failure| {
-        let code = if failure.code == faults::FAILED { 7 } else { failure.exit as u8 };
+        let code = failure.exit as u8;
         (failure, code)
     };
     if let LocalCommand::Machine { directory } = command {
         return Err(with_code(machine::be_first_process(directory, ui)));
     }
     let cluster = Cluster::find(ui).map_err(with_code)?;
-    dispatch(&cluster, command).map_err(with_code)
+    dispatch(&cluster, command).map_err(|failure| match failure.code {
+        faults::FAILED => (failure, 7),
+        // Scripts that call `scripts/cluster` know only this code.
+        _ if cluster.is_checkout => (failure, 1),
+        _ => with_code(failure),
+    })
 }
 
 fn dispatch(cluster: &Cluster, command: &LocalCommand) -> Done<u8> {

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::process::Stdio;
 
 use super::cluster::{
-    Cluster, Done, NO_ENGINE, OrFail as _, has_runtime, is_root, quoted, require_programs, write_lasting_line,
-    write_line, write_secret_line,
+    Cluster, Done, NEW_FILE, NO_ENGINE, OrFail as _, has_runtime, is_root, quoted, require_programs,
+    write_lasting_line, write_line, write_secret_line,
 };
 use super::node::Node;
 use super::processes::in_parallel;
@@ -34,8 +34,7 @@ pub fn run(cluster: &Cluster, args: &UpArgs) -> Done {
     }
     let _lock = open_directory(cluster)?;
     stopping::end_orphans(cluster)?;
-    let is_new = cluster.names().is_empty();
-    if is_new {
+    if cluster.names().is_empty() {
         choose_kind(cluster, args)?;
     } else if !cluster.has_machines() && (args.machines || !cluster.is_owner()) {
         let why = format!("the cluster in {} was made without machines", cluster.dir.display());
@@ -53,7 +52,7 @@ pub fn run(cluster: &Cluster, args: &UpArgs) -> Done {
     power_on_all(cluster, &nodes)?;
     let manager = start_all(cluster, &nodes)?;
 
-    configure(&manager, is_new)?;
+    configure(&manager)?;
     let has_workers = !cluster.nodes().iter().all(Node::is_made_as_manager);
     manager.show(if has_workers { &["node", "ls"] } else { &["members"] });
     if !args.no_example {
@@ -104,6 +103,7 @@ fn choose_kind(cluster: &Cluster, args: &UpArgs) -> Done {
         return Ok(());
     }
     require_programs(&host::NETWORK_PROGRAMS)?;
+    write_lasting_line(&cluster.setting(NEW_FILE), "")?;
     // A machine's own directory would hide such a cluster from it.
     if !cluster.dir.starts_with(MANAGED_ROOT) {
         write_lasting_line(&cluster.setting(SEPARATE_DATA_FILE), "")?;
@@ -276,12 +276,14 @@ fn start_all<'a>(cluster: &'a Cluster, nodes: &[Node<'a>]) -> Done<Node<'a>> {
 }
 
 /// Makes the settings that a cluster needs once its nodes run. They do not depend on each other.
-fn configure(manager: &Node<'_>, is_new: bool) -> Done {
+fn configure(manager: &Node<'_>) -> Done {
     let cluster = manager.cluster;
     let turn_encryption_off = || {
         // The links between the machines never leave this one, so they need no WireGuard.
-        if is_new && cluster.has_machines() {
+        let mark = cluster.setting(NEW_FILE);
+        if mark.exists() {
             manager.ask(&["cluster", "update", "--encrypt-traffic=false"])?;
+            fs::remove_file(mark).or_fail("cannot finish the cluster")?;
         }
         Ok(())
     };
@@ -291,9 +293,9 @@ fn configure(manager: &Node<'_>, is_new: bool) -> Done {
     };
     let serve_sites = || if cluster.has_machines() { serve_sites(manager) } else { Ok(()) };
     let try_kernel = || {
-        let lacks = if is_new && cluster.has_machines() { kernel::lacks() } else { Vec::new() };
+        let lacks = if cluster.has_machines() { kernel::lacks() } else { Vec::new() };
         for lack in lacks {
-            cluster.ui.warn(&format!("{lack}; {}", lack.feature.remedy()));
+            cluster.ui.warn(&lack.with_remedy());
         }
         Ok(())
     };

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::reboot::RebootNeed;
 use skep_base::sys::links;
-use skep_worker::executor::choice::ContainerKind;
+use skep_worker::executor::choice;
 use skep_worker::network::driver::NetworksClient;
 use skep_worker::network::kernel::{self, Lack};
 use skep_worker::network::state::NetworkState;
@@ -38,7 +38,7 @@ impl KernelFacts {
             std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse().ok()
         };
         let connections = read("count").zip(read("max")).map(|(entries, limit)| Table { entries, limit });
-        let runs_containers = matches!(ContainerKind::load(dir), Some(ContainerKind::Builtin | ContainerKind::Engine));
+        let runs_containers = choice::state(dir).is_some_and(|state| state.is_ok());
         Self {
             neighbours: neighbours.map(|table| Table { entries: table.entries.into(), limit: table.limit.into() }),
             has_refused_neighbours: neighbours.is_some_and(|table| table.refusals > 0),

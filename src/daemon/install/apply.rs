@@ -37,6 +37,7 @@ use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::backup::standby::notice_of;
 use skep_node::Phase;
 use skep_transport::client::Client;
+use skep_worker::network::kernel;
 
 /// `skep install`.
 pub fn install(common: &Common, args: &InstallArgs, ui: &Ui) -> Ended {
@@ -59,6 +60,11 @@ pub fn install(common: &Common, args: &InstallArgs, ui: &Ui) -> Ended {
         ui.warn(&warning);
     }
     installation.add_packages(args, &missing.packages).map_err(attempted)?;
+    if missing.needs_networks {
+        for lack in kernel::lacks() {
+            ui.warn(&lack.with_remedy());
+        }
+    }
     let patience = if common.is_limited { common.timeout } else { READY_PATIENCE };
     let started = installation
         .write_files()

@@ -9,7 +9,6 @@ use crate::setup::options::Flags;
 use skep_base::sys::files::{Disk as _, RealDisk};
 use skep_deploy::command::context::SYSTEM_DATA_DIR;
 use skep_worker::executor::choice::ContainerKind;
-use skep_worker::network::kernel;
 use skep_worker::network::sandbox::passage;
 use skep_worker::oci::trial;
 
@@ -18,6 +17,8 @@ pub struct Missing {
     pub packages: Vec<Package>,
     /// For what no package gives.
     pub warnings: Vec<String>,
+    /// Whether the node will run containers. The kernel can be tried for their networks only once the packages are installed.
+    pub needs_networks: bool,
 }
 
 /// `root` is the machine's `/`.
@@ -43,9 +44,7 @@ pub fn missing(flags: &Flags, root: &Path) -> Missing {
         _ => return missing,
     }
     missing.packages.extend(machine.missing_network_tools());
-    if root == Path::new("/") {
-        missing.warnings.extend(kernel::lacks().iter().map(|lack| format!("{lack}; {}", lack.feature.remedy())));
-    }
+    missing.needs_networks = true;
     // Only `--init` needs it, so it is not offered alone.
     let lacks_runtime = missing.packages.iter().any(|package| matches!(package, Package::Crun | Package::Runc));
     let lacks_init = lacks_runtime && !machine.has("catatonit");

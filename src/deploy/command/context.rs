@@ -137,10 +137,12 @@ impl CommandContext {
             let settings = self.socket.ancestors().nth(3)?.join("cluster.d");
             return (!self.is_remote() && settings.is_dir()).then_some(settings);
         };
-        let dir = std::env::var_os("SKEP_CLUSTER_DIR").map(PathBuf::from).or_else(default_cluster_dir)?;
-        let line = std::fs::read_to_string(dir.join("cluster.d/context")).ok()?;
-        let local = remote::Context::from_line(line.trim()).ok()?;
-        (local.swarm == selected.context.swarm).then(|| dir.join("cluster.d"))
+        let has_swarm = |settings: &PathBuf| {
+            let line = std::fs::read_to_string(settings.join("context")).unwrap_or_default();
+            remote::Context::from_line(line.trim()).is_ok_and(|local| local.swarm == selected.context.swarm)
+        };
+        let named = [CONTEXT_CLUSTER_VARIABLE, "SKEP_CLUSTER_DIR"].into_iter().filter_map(std::env::var_os);
+        named.map(PathBuf::from).chain(default_cluster_dir()).map(|dir| dir.join("cluster.d")).find(has_swarm)
     }
 
     /// Asks before a change that only an admin may make. Another user is not asked: the manager refuses the change, and
@@ -210,6 +212,9 @@ fn suggest_local_cluster(common: &Common, socket: &Path, error: ClientError) -> 
     }
     failure
 }
+
+/// `skep local env` names the directory of a second cluster in this. Unlike `SKEP_CLUSTER_DIR`, it selects no cluster for `skep local`.
+pub const CONTEXT_CLUSTER_VARIABLE: &str = "SKEP_CONTEXT_CLUSTER";
 
 /// The mark, in a local cluster's `cluster.d`, that each of its machines has its own `/srv/skep`.
 pub const SEPARATE_DATA_FILE: &str = "separate-data";

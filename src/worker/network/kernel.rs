@@ -2,11 +2,13 @@
 //!
 //! A kernel's configuration is often not installed, and modules load on demand. So only an attempt shows what works.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 
 use super::driver::gateway;
+use super::firewall::route_ports;
 use super::overlay::{self, sample};
 use super::sandbox;
 use crate::linux::net::{ip, nft};
@@ -21,6 +23,7 @@ pub enum Feature {
     ArpFilter,
     AddressTranslation,
     SocketLookup,
+    PortFilter,
 }
 
 /// A feature whose trial has failed.
@@ -58,6 +61,8 @@ fn try_features() -> Vec<Lack> {
     if attempt(Feature::AddressTranslation, translation) {
         attempt(Feature::SocketLookup, nft(&gateway::port_rules(&[Ipv4Addr::new(10, 0, 0, 2)])));
     }
+    let port_filter = route_ports::script(NodeId(0), &[1].into(), &BTreeSet::new(), &[]);
+    attempt(Feature::PortFilter, nft(&port_filter.expect("it has a port")));
     lacks
 }
 
@@ -76,8 +81,15 @@ impl Feature {
                 "CONFIG_NFT_CT, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_NUMGEN, CONFIG_NFT_REJECT and CONFIG_NFT_FIB_IPV4"
             }
             Self::SocketLookup => "CONFIG_NFT_SOCKET",
+            Self::PortFilter => "CONFIG_NF_TABLES_INET and CONFIG_NFT_FIB_INET",
         };
         format!("use a kernel with {options}; after an update of the kernel, its modules load only after a reboot")
+    }
+}
+
+impl Lack {
+    pub fn with_remedy(&self) -> String {
+        format!("{self}; {}", self.feature.remedy())
     }
 }
 
@@ -92,6 +104,9 @@ impl fmt::Display for Lack {
                 "the expression `socket` of nftables",
                 "a published UDP port reaches only a program that listens on all addresses",
             ),
+            Feature::PortFilter => {
+                ("the expression `fib` in the family inet of nftables", "the task ports of routes cannot be filtered")
+            }
         };
         write!(f, "the kernel lacks {name}, so {effect} ({})", self.error)
     }

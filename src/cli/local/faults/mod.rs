@@ -50,7 +50,9 @@ pub fn run(cluster: &Cluster, command: &[String]) -> Done<u8> {
     if interrupt.signal().is_some() {
         cluster.ui.note("making the cluster whole again");
     }
-    let restored = restore(cluster).and_then(|()| in_parallel(&cluster.nodes(), starting::require_ready));
+    // A further Ctrl-C ends the programs that an attempt runs.
+    let restarted = restore(cluster).or_else(|_| restore(cluster)).or_else(|_| restore(cluster));
+    let restored = restarted.and_then(|()| in_parallel(&cluster.nodes(), starting::require_ready));
     if let Some(signal) = interrupt.signal() {
         return restored.map(|_| 128 + signal);
     }

@@ -261,7 +261,7 @@ impl Trial<'_> {
         }
         let is_spared = |listed: &&TaskSummary| has_returned || Some(listed.node_name.as_str()) != self.fault.victim();
         let spared = self.tasks.iter().filter(is_spared);
-        // A task that waits for its `depends_on` has a node, although it is not meant to run yet.
+        // A task that waits for its restart delay has a node, although it is not meant to run yet.
         let is_starting =
             |listed: &TaskSummary| (TaskState::Assigned..TaskState::Running).contains(&listed.task.status.state);
         self.is_starting = spared.clone().any(is_starting);
@@ -377,7 +377,8 @@ const HOLD_MS: u64 = 75_000;
 pub const RETURN_MS: u64 = 90_000;
 /// How long a task that has moved may take until it serves.
 const WARM_UP_MS: u64 = 30_000;
-/// How long nothing must happen until a service counts as unable to move.
-const SETTLE_MS: u64 = 2000;
+/// How long nothing must happen until a service counts as unable to move. A successor with `depends_on` waits 2 s for fresh reports
+/// before it gets a node.
+const SETTLE_MS: u64 = 5000;
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 const VISIT_PAUSE: Duration = Duration::from_millis(100);

@@ -34,7 +34,7 @@ use skep_base::types::workload::https::route;
 use skep_base::types::{NodeId, ObjectId};
 
 mod host_ports;
-mod route_ports;
+pub(super) mod route_ports;
 pub mod rules;
 mod run;
 
