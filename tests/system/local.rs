@@ -84,7 +84,7 @@ fn up_names_a_firewall_between_the_machines_and_starts_no_node() {
     // The repeated command finishes the cluster.
     host.sh("nft delete table inet own; skep local up --no-example").ok();
     let cluster = host.sh("eval \"$(skep local env)\"; skep cluster inspect").ok();
-    assert!(cluster.contains("encrypt_traffic: false"), "{cluster}");
+    assert!(cluster.contains("encrypt-traffic.chosen") && !cluster.contains("encrypt_traffic"), "{cluster}");
     // A new machine is not cut off in place of the one whose address it gets.
     host.sh("skep local cut m3; skep local rm m3; skep local up 3 --no-example").ok();
 }
