@@ -102,7 +102,9 @@ pub fn remove(node: &Node<'_>) -> Done {
         let hint = format!("start the cluster with `{} up`", cluster.name());
         return Err(Failure::internal("no other manager has a leader").with_hint(hint));
     };
-    if let Some(id) = node.id().filter(|_| node.is_listed(&manager)) {
+    if let Some(id) = node.id()
+        && node.is_listed(&manager)
+    {
         let volumes = manager.client()?.volumes(false, Duration::from_secs(10))?;
         let claims = volumes.iter().map(|volume| &volume.claim).filter(|claim| claim.node.to_string() == id);
         let own: Vec<&str> = claims.map(|claim| claim.name.as_str()).collect();

@@ -112,7 +112,7 @@ impl Shared {
         let address = |name: &str| cluster.node(name).address();
         let is_spared = |name: &&String| Some(name.as_str()) != fault.victim();
         let is_everywhere = matches!(target.kind, Kind::Site) || target.places == names;
-        let fixed = target.places.iter().find(is_spared).filter(|_| is_everywhere);
+        let fixed = if is_everywhere { target.places.iter().find(is_spared) } else { None };
         let spared: Vec<Ipv4Addr> = match fixed {
             Some(name) => vec![address(name)],
             None => names.iter().filter(is_spared).map(|name| address(name)).collect(),
@@ -120,7 +120,8 @@ impl Shared {
         let returning = if fixed.is_none() { fault.victim().map(address) } else { None };
         while !self.is_over.load(Relaxed) {
             let began_ms = now_ms();
-            let mut addresses = spared.iter().chain(returning.iter().filter(|_| self.has_returned.load(Relaxed)));
+            let returned = if self.has_returned.load(Relaxed) { returning } else { None };
+            let mut addresses = spared.iter().chain(&returned);
             let works = addresses.any(|address| target.visit(cluster, *address) == Visit::Works);
             lock(timeline).add(began_ms, now_ms(), works);
             sleep(VISIT_PAUSE);
