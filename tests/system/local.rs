@@ -66,6 +66,29 @@ fn each_machine_has_its_own_data_and_a_frozen_one_goes_on_or_is_wiped() {
 }
 
 #[test]
+fn a_second_cluster_starts_beside_a_vpn_and_names_the_place_for_a_checkouts_files() {
+    let Some(lan) = Lan::start_with(PROGRAMS) else { return };
+    let mut host = laptop(&lan);
+    host.shutdown_script = Some("SKEP_CLUSTER_DIR=other skep local down".to_owned());
+    host.sh("ip link add vpn up type veth peer name tunnel
+             for range in 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16; do ip route add $range dev vpn; done")
+        .ok();
+    let up = host.sh("SKEP_CLUSTER_DIR=other skep local up 1 --no-example").ok();
+    assert!(up.contains("other skep local down"), "{up}");
+
+    let service =
+        format!("{{image: {IMAGE}, command: sleep 1000, stop_signal: KILL, volumes: ['./uploads:/uploads']}}");
+    host.write("shop/compose.yaml", format!("services: {{web: {service}}}"));
+    host.write("shop/uploads/photo", "old");
+    let in_shop = |line: &str| host.sh(&format!("eval \"$(SKEP_CLUSTER_DIR=other skep local env)\"; cd shop; {line}"));
+    let refused = in_shop("skep up");
+    assert!(refused.code == Some(3) && refused.stderr.contains("copy it to m1/srv/shop/uploads"), "{refused:?}");
+    in_shop("mkdir -p ../other/m1/srv/shop; cp -a uploads ../other/m1/srv/shop; skep up").ok();
+    assert_eq!(in_shop("skep exec shop_web sh -c 'touch /uploads/new; cat /uploads/photo'").ok(), "old");
+    assert_eq!(host.sh("ls shop/uploads").ok(), "photo");
+}
+
+#[test]
 fn up_names_a_firewall_between_the_machines_and_starts_no_node() {
     let Some(lan) = Lan::start_with(PROGRAMS) else { return };
     let has_bridge_filter = std::path::Path::new("/proc/sys/net/bridge").exists();
@@ -164,6 +187,8 @@ fn faults_see_a_dead_port_behind_the_proxy_and_follow_one_that_moves() {
 
     let faults = host.skep("local faults --json");
     assert!(faults.code == Some(0) && faults.stderr.contains("port 9229 of db is left out"), "{faults:?}");
+    // The ports that skep opens for its own proxy are no targets.
+    assert_eq!(faults.stderr.matches(" is left out").count(), 1, "{faults:?}");
     let rows: Vec<serde_json::Value> = serde_json::from_str(&faults.stdout).unwrap();
     let lasting =
         rows.iter().filter(|row| row["node"] == "w1" && row["target"] == "port 5432" && row["lasted"] == true);

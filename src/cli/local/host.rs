@@ -23,11 +23,12 @@ use skep_worker::network::sandbox::passage;
 pub fn free_subnet(cluster: &Cluster) -> Done<String> {
     let number = u32::from_str_radix(&cluster.id, 16).expect("the id is hexadecimal");
     let routes = other_routes(cluster)?;
-    for step in 0..40 {
-        let candidate = if step < 20 {
-            format!("10.{}.{}", 200 + number % 50, (number / 50 + step) % 256)
-        } else {
-            format!("192.168.{}", 128 + (number + step) % 120)
+    for step in 0..60 {
+        let candidate = match step {
+            0..20 => format!("10.{}.{}", 200 + number % 50, (number / 50 + step) % 256),
+            20..40 => format!("192.168.{}", 128 + (number + step) % 120),
+            // A VPN may claim all private addresses. RFC 2544 keeps these for tests.
+            _ => format!("198.18.{}", (number + step) % 256),
         };
         let subnet: Ipv4Net = format!("{candidate}.0/24").parse().expect("the numbers are bytes");
         if !routes.iter().any(|(_, route)| subnet.contains(route) || route.contains(&subnet)) {

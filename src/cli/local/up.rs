@@ -336,7 +336,11 @@ fn start_example(manager: &Node<'_>) -> Done {
 
 fn next_steps(manager: &Node<'_>) -> String {
     let cluster = manager.cluster;
-    let control = if cluster.sudo_uid.is_some() { cluster.as_root() } else { cluster.name().to_owned() };
+    let control = match cluster.sudo_uid {
+        Some(_) => cluster.as_root(),
+        None if cluster.is_checkout => cluster.name().to_owned(),
+        None => cluster.with_variable(),
+    };
     let mut lines = vec![String::new()];
     lines
         .push(format!("Published ports are at the addresses of the nodes, such as http://{}:PORT.", manager.address()));

@@ -141,6 +141,7 @@ impl Swarm<'_> {
         let (mut facts, image_findings) = self.read_and_name_image_volumes(stack, &existing.services, warnings)?;
         self.compare_data(stack, &mut existing.data)?;
         facts.is_of_deployer = is_deployer;
+        facts.ignores_checkout = options.vantage == Vantage::HostOfMachines;
         self.add_platforms_and_defaults(stack, &existing, warnings)?;
         self.check_entry_ports(stack, &existing.services)?;
         Ok(DeployInputs { existing, completed_jobs, unsent, kept_data, facts, image_findings })

@@ -100,7 +100,8 @@ pub fn find(observer: &Node<'_>, command: &[String]) -> Done<Vec<Target>> {
             ports.extend(ingress.map(|port| (port, &service.spec.annotations.name)));
         }
         for task in tasks.iter().map(|listed| &listed.task) {
-            ports.extend(task.status.ports.iter().map(|port| (port, &task.service_annotations.name)));
+            let of_host = task.status.ports.iter().filter(|port| port.publish_mode == PublishMode::Host);
+            ports.extend(of_host.map(|port| (port, &task.service_annotations.name)));
         }
         ports.retain(|(_, service)| spreads.contains_key(*service));
         targets.extend(of_ports(cluster, &ports));

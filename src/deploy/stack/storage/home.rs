@@ -11,7 +11,7 @@ use skep_base::types::workload::devices::HostAccess;
 use skep_base::types::workload::facts::ExecutorState;
 use skep_base::types::workload::survey::Adoption;
 use skep_base::types::workload::volumes;
-use skep_base::types::workload::volumes::paths::link_refusal;
+use skep_base::types::workload::volumes::paths::{MANAGED_ROOT, link_refusal};
 use skep_base::types::{Code, NodeId, Status};
 use skep_manager::constraint::{Constraint, has_platform, platforms};
 use skep_manager::scheduler::Obstacle;
@@ -530,9 +530,16 @@ impl StoragePlanner<'_> {
         let mut all_mounts = self.stack.services.iter().flat_map(|service| super::owners::mounts(&service.spec));
         let is_written = all_mounts.any(|mount| !mount.read_only && host_path(mount).is_some_and(|it| it == path));
         let hint = if is_written {
+            let place = match path.strip_prefix(MANAGED_ROOT) {
+                Some(below) if facts.ignores_checkout => {
+                    format!(
+                        "{hostname}/srv{below} in the local cluster's directory, by default ~/.local/state/skep-local"
+                    )
+                }
+                _ => format!("{path} on {hostname}"),
+            };
             format!(
-                "copy it to {path} on {hostname}, or mount it with `:ro` so that it is sent with the service, if it has \
-                 at most 512,000 bytes"
+                "copy it to {place}, or mount it with `:ro` so that it is sent with the service, if it has at most 512,000 bytes"
             )
         } else {
             format!("build it into the image; or keep it on {hostname} yourself, and write its absolute path there")
