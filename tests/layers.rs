@@ -65,6 +65,7 @@ const NODE_SIDE: &[&str] = &[
     "daemon/web/visitors",
     "cli/bench",
     "cli/fuzz",
+    "cli/local",
     "cli/recovery",
     "cli/this_node",
 ];

@@ -9,7 +9,7 @@ use super::timeouts;
 const LOCAL: &[(&[&str], &[&str])] = &[
     (&["completions"], &[]),
     (&["local up", "local down", "local env", "local leader", "local address", "local logs", "local start"], &[]),
-    (&["local stop", "local kill", "local crash", "local rm", "local cut", "local heal"], &[]),
+    (&["local stop", "local kill", "local crash", "local rm", "local cut", "local freeze", "local heal"], &[]),
     (&["local status", "local faults"], &["json"]),
     (&["shim"], &["data_dir"]),
     (&["backup inspect", "wal inspect", "wal repair", "version"], &["json"]),

@@ -16,8 +16,8 @@
 //! | `starting` | starts daemons, and waits for them |
 //! | `stopping` | stops, crashes and deletes nodes |
 //! | `context` | the key of the user `local` |
+//! | `commands` | the short commands |
 //! | `up` | `up` |
-//! | `commands` | the other short commands |
 //! | `faults` | `faults` |
 //!
 //! Invariant: no file records what runs. The kernel says that: a process is known by the lock that it holds, and links and rules

@@ -196,7 +196,8 @@ impl Node<'_> {
         }
         let said = String::from_utf8_lossy(&output.stderr);
         let line = |prefix: &str| said.lines().filter_map(|line| line.strip_prefix(prefix)).next_back();
-        let message = line("skep: ").map_or_else(|| format!("`skep {}` has failed", words.join(" ")), str::to_owned);
+        let message =
+            line("skep: ").map_or_else(|| format!("the command `{}` has failed", words.join(" ")), str::to_owned);
         Err(Failure::internal(message).with_hint(line("hint: ").unwrap_or_default()))
     }
 
