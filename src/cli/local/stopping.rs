@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -14,6 +13,7 @@ use super::processes::{
     descendants, held_files, holder, in_parallel, is_dead, kill_and_wait, poll, send, signal, stop_all,
 };
 use super::{machine, partitions};
+use skep_base::sys::tree;
 use skep_deploy::command::exit::Failure;
 
 /// Asks the daemons to stop, and kills those that have not after 7 s.
@@ -91,11 +91,11 @@ pub fn crash(node: &Node<'_>) -> Done<bool> {
         has_run = true;
     }
     if let Some(shim) = holder(&node.file("data/shim/lock")) {
-        let tree = stop_all(|| descendants(shim).chain([shim]).collect());
-        for pid in [&shim].into_iter().chain(&tree) {
+        let family = stop_all(|| descendants(shim).chain([shim]).collect());
+        for pid in [&shim].into_iter().chain(&family) {
             send(*pid, Signal::KILL);
         }
-        tree.into_iter().try_for_each(|pid| kill_and_wait(cluster, pid))?;
+        family.into_iter().try_for_each(|pid| kill_and_wait(cluster, pid))?;
         has_run = true;
     }
     kill_containers(node)?;
@@ -149,7 +149,7 @@ pub fn end_orphans(cluster: &Cluster) -> Done {
 /// Deletes the files of a node that has stopped.
 pub fn delete(node: &Node<'_>) -> Done {
     let dir = node.cluster.dir.join(&node.name);
-    // The removal would enter a mount. The kernel's list has `\040` for a space.
+    // The removal would stop at a mount, and leave half a node. The kernel's list has `\040` for a space.
     let listed = dir.to_string_lossy().replace(' ', "\\040");
     let mounts = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").unwrap_or_default()).into_owned();
     let mut mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
@@ -159,10 +159,7 @@ pub fn delete(node: &Node<'_>) -> Done {
     }
     // The data goes first, so that an interrupt leaves a node that the next attempt finds.
     for path in [node.data(), node.file("srv"), dir] {
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result.or_fail(&format!("cannot delete {}", path.display()))?,
-        }
+        tree::remove(&path).or_fail(&format!("cannot delete {}", path.display()))?;
     }
     Ok(())
 }
