@@ -288,10 +288,16 @@ fn tear(manager: &Manager) {
     let segment = segments(manager).pop().unwrap();
     let bytes = std::fs::read(&segment).unwrap();
     let begins = |sector: &usize| bytes[sector * 512..].starts_with(b"SKB\n");
-    let last = (1..bytes.len() / 512).rfind(begins).unwrap();
-    assert!(bytes[(last + 2) * 512..(last + 3) * 512].iter().any(|byte| *byte != 0), "the last batch is too short");
+    let is_continued = |sector: usize| !begins(&sector) && bytes[sector * 512..][..512].iter().any(|byte| *byte != 0);
+    let sectors = 1..bytes.len() / 512 - 2;
+    let is_long = |sector: &usize| begins(sector) && is_continued(sector + 1) && is_continued(sector + 2);
+    let last = sectors.clone().rfind(is_long).expect("the log has a long batch");
     let file = File::options().write(true).open(&segment).unwrap();
     file.write_all_at(&[0; 512], (last + 1) as u64 * 512).unwrap();
+    // The leader may have added short entries of its own since. They are lost too.
+    if let Some(next) = (last + 1..sectors.end).find(begins) {
+        file.write_all_at(&vec![0; bytes.len() - next * 512], next as u64 * 512).unwrap();
+    }
 }
 
 #[test]
@@ -339,7 +345,8 @@ fn a_disk_that_lost_what_was_acknowledged_fences_its_manager() {
     swarm.managers[victim].kill();
     tear(&swarm.managers[victim]);
     let said = says(&mut swarm.managers[victim], "must not vote any more");
-    assert!(said.contains("the disk lost acknowledged data"), "{said}");
+    // The peers notice it at the greeting if they have recorded its progress by then. Otherwise the leader's first append shows it.
+    assert!(said.contains("and it had acknowledged") || said.contains("the disk lost acknowledged data"), "{said}");
     // The fenced node runs on, and becomes a worker.
     let others: Vec<usize> = (0..3).filter(|place| *place != victim).collect();
     let leader = swarm.leader_among(&others);

@@ -87,7 +87,7 @@ fn a_manager_runs_without_the_socket_and_its_tasks_do_not_inherit_the_variables(
         .run("service create --name web host sh -c 'echo inherited:$NOTIFY_SOCKET$WATCHDOG_USEC:; exec sleep 1000'")
         .ok();
     cluster.await_logs("web", "| inherited::", 1);
-    assert!(cluster.manager().log_since(0).contains("cannot send READY=1 to the service manager"));
+    assert!(cluster.manager().log_since(0).contains("cannot send \"READY=1"));
 }
 
 /// A manager whose standard input is `device`, after a SIGHUP.
