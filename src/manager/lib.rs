@@ -28,6 +28,7 @@
 //! | `encryption` | which tasks need a tunnel, and which nodes can have one |
 //! | `https` | entry nodes, the routes of services, and certificates |
 //! | `backup` | decides what is saved when, and orders the nodes to do it |
+//! | `exclusive` | keeps an exclusive task from running beside its successor |
 //! | `outdated` | finds the services whose tag names a newer image, and checks that weekly |
 //! | `users` | users: whether a key works, and which fields a deployer may change |
 //! | `scheduler` | gives pending tasks to nodes |
@@ -61,6 +62,7 @@ pub mod defaults;
 pub mod diagnosis;
 pub mod dispatcher;
 pub mod encryption;
+pub mod exclusive;
 pub mod exposure;
 pub mod guard;
 pub mod https;

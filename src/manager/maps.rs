@@ -23,7 +23,7 @@ pub fn read(state: &State, map: &str, key: &str) -> Option<Versioned<Sensitive>>
 }
 
 /// Calls `each` with the entries of a map, in no useful order.
-pub fn visit(state: &State, map: &str, mut each: impl FnMut(StoredEntry<'_>)) {
+pub fn visit<'a>(state: &'a State, map: &str, mut each: impl FnMut(StoredEntry<'a>)) {
     visit_resources(state, &map::ids_of(map), |stored| {
         if let Some(entry) = StoredEntry::of(&stored.object).filter(|entry| entry.map == map) {
             each(entry);
@@ -148,7 +148,7 @@ fn stays_small(state: &State, map: &str, growth: u64) -> bool {
     bytes <= SMALL_MAP_BYTES
 }
 
-fn visit_resources(state: &State, ids: &RangeInclusive<ObjectId>, mut each: impl FnMut(&Arc<Stored>)) {
+fn visit_resources<'a>(state: &'a State, ids: &RangeInclusive<ObjectId>, mut each: impl FnMut(&'a Arc<Stored>)) {
     let search = state.search(Kind::Resource, &[Selector::All], *ids.start());
     for stored in state.candidates(Kind::Resource, &search, *ids.start()) {
         if !ids.contains(&stored.object.id()) {

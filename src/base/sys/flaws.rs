@@ -21,6 +21,10 @@ pub enum Flaw {
     OldChangeAppliedAfterSnapshot,
     /// A leader goes on leading after it has applied its own removal.
     RemovedLeaderStays,
+    /// The successor of an exclusive task is admitted before the last permit has ended.
+    ExclusiveWaitTooShort,
+    /// A recovered swarm starts exclusive tasks without waiting for the permits of its former managers.
+    RecoveryIgnoresPermits,
 }
 
 /// Returns whether `flaw` was planted in this thread. Without debug assertions it never is, and its code is compiled out.

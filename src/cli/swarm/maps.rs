@@ -1,6 +1,5 @@
 //! `skep map`: the keys and values that embedding programs and scripts share.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, stdout};
 use std::os::unix::ffi::OsStrExt as _;
@@ -10,18 +9,18 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use skep_base::sys::time::{Instant, monotonic};
+use skep_base::sys::time::monotonic;
 use skep_base::template::RowTemplate;
-use skep_base::types::api::{Action, QueryKind, WatchItem};
+use skep_base::types::map::watch::Line;
 use skep_base::types::map::{self, ListRequest, ListedValue, Listing, MapWrite, StoredEntry};
 use skep_base::types::object::Sensitive;
-use skep_base::types::{Code, Object, Revision, base64};
+use skep_base::types::record::Versioned;
+use skep_base::types::{Code, Revision, base64};
 use skep_deploy::command::context::{CommandContext, read_data_with_hint};
 use skep_deploy::command::escape::clean;
 use skep_deploy::command::exit::{DONE, Ended, Failure};
 use skep_deploy::command::format::{Format, FormatArg};
 use skep_deploy::command::ui::{Text, Ui, Written};
-use skep_transport::client::{Client, Watch};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum MapCommand {
@@ -144,16 +143,6 @@ impl<'a> Keys<'a> {
             longest_value: longest_value as u32,
         }
     }
-
-    /// Returns the entry that `object` holds, if it is one of these keys.
-    fn entry_of(self, object: &Object) -> Option<StoredEntry<'_>> {
-        StoredEntry::of(object).filter(|entry| entry.map == self.map && entry.key.starts_with(self.prefix))
-    }
-
-    fn in_order(self, objects: &[Object]) -> Vec<StoredEntry<'_>> {
-        let entries = objects.iter().filter_map(|object| self.entry_of(object));
-        entries.map(|entry| (entry.key, entry)).collect::<BTreeMap<_, _>>().into_values().collect()
-    }
 }
 
 fn get(context: &mut CommandContext, map: &str, key: &str) -> Ended {
@@ -161,7 +150,7 @@ fn get(context: &mut CommandContext, map: &str, key: &str) -> Ended {
         let failure = Failure::refused(Code::NotFound, format!("the map {map:?} has no key {key:?}"));
         return Err(failure.with_hint("`skep map ls MAP` lists its keys"));
     };
-    context.ui.print_json(&document(StoredEntry { map, key, value: &found.value.0, version: found.version }))?;
+    context.ui.print_json(&StoredEntry { map, key, value: &found.value.0, version: found.version }.document())?;
     if stdout().is_terminal() {
         context.ui.print(Text::of(String::from_utf8_lossy(&found.value.0).lines()))?;
     } else {
@@ -223,14 +212,7 @@ fn commit(context: &mut CommandContext, write: MapWrite) -> Result<Revision, Fai
 }
 
 fn listing(context: &mut CommandContext, request: &ListRequest) -> Result<Listing, Failure> {
-    if let Some(listing) = context.client.map_listing(request.clone(), context.stale, context.timeout)? {
-        return Ok(listing);
-    }
-    let mut listing = Listing::default();
-    for entry in snapshot(&mut begin_watch(context, request.map())?)?.iter().filter_map(StoredEntry::of) {
-        listing.add(request, entry);
-    }
-    Ok(listing)
+    Ok(context.client.map_listing(request, context.stale, context.timeout)?)
 }
 
 fn list_maps(context: &mut CommandContext, format: &FormatArg) -> Ended {
@@ -257,12 +239,9 @@ fn list_keys(context: &mut CommandContext, keys: Keys<'_>, format: &FormatArg) -
         return DONE;
     }
 
-    let listed = listing(context, &keys.request(map::MAX_VALUE_BYTES))?.keys;
-    let mut entries = Vec::new();
-    for (key, ListedValue { version, value, .. }) in &listed {
-        entries.push(StoredEntry { map: keys.map, key, value: &value.0, version: *version });
-    }
-    let rows = || entries.iter().copied().map(document).collect::<Vec<_>>();
+    let listed = listing(context, &keys.request(map::MAX_VALUE_BYTES))?;
+    let entries: Vec<_> = listed.entries(keys.map).collect();
+    let rows = || entries.iter().map(StoredEntry::document).collect::<Vec<_>>();
     match format {
         Some(Format::Lines(template)) if !stdout().is_terminal() => {
             Format::refuse_with_json(&context.ui)?;
@@ -293,139 +272,32 @@ fn print_exactly(ui: &Ui, template: &RowTemplate, entries: &[StoredEntry<'_>]) -
 /// Reports what the library's watch reports: all entries, each change, and that its manager is cut off.
 fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     let deadline = context.is_limited.then(|| monotonic() + context.timeout);
-    let mut shown = BTreeMap::new();
-    let mut watch = begin_watch(context, Some(keys.map))?;
-    show_differences(&context.ui, &mut watch, keys, &mut shown)?;
-    show_mark(&context.ui, &watch, "listed")?;
-    let mut contact = Contact { confirmed_at: monotonic(), is_cut_off: false };
-    while let (Written::Yes, true) = (context.ui.flush()?, context.ui.is_read()) {
+    let mut watch = context.client.watch_map(keys.map, keys.prefix, context.stale, context.timeout)?;
+    loop {
+        for line in watch.next_lines(monotonic() + READER_PERIOD, || context.client.is_current(keys.map))? {
+            show(&context.ui, &line)?;
+        }
+        let (Written::Yes, true) = (context.ui.flush()?, context.ui.is_read()) else { return DONE };
         if deadline.is_some_and(|deadline| deadline <= monotonic()) {
             return Err(Failure::refused(Code::DeadlineExceeded, "the watch has reached its time limit")
                 .with_hint("without --timeout, it goes on until its reader ends"));
         }
-        let item = match watch.next_until(Some(monotonic() + READER_PERIOD)) {
-            // The manager has caught up by a snapshot, and so has not seen each change.
-            Err(error) if error.status().code == Code::OutOfRange => {
-                watch = context.client.watch_map(Some(keys.map), context.timeout)?;
-                show_differences(&context.ui, &mut watch, keys, &mut shown)?;
-                continue;
-            }
-            item => item?,
-        };
-        if let Some(WatchItem::Change { revision, events }) = item {
-            for event in &events {
-                let Some(entry) = keys.entry_of(&event.object) else { continue };
-                show_change(&context.ui, event.action, StoredEntry { version: revision, ..entry })?;
-                match event.action {
-                    Action::Remove => shown.remove(entry.key),
-                    _ => shown.insert(entry.key.to_owned(), revision),
-                };
-            }
-            // The manager is catching up or up to date, and a probe must not hold back its changes.
-            contact.confirmed_at = monotonic();
-        } else if let Some(mark) = contact.probe(&mut context.client) {
-            show_mark(&context.ui, &watch, mark)?;
+    }
+}
+
+fn show(ui: &Ui, line: &Line) -> Result<Written, Failure> {
+    let record = || line.document();
+    match line {
+        Line::Mark(mark, version) => ui.stream(record, || format!("{version} {mark}")),
+        Line::Remove(key, version) => ui.stream(record, || format!("{version} remove {key}")),
+        Line::Set(key, Versioned { value, version }) if stdout().is_terminal() => {
+            ui.stream(record, || format!("{version} set {key} {}", String::from_utf8_lossy(&value.0)))
         }
+        Line::Set(key, Versioned { value, version }) => ui.stream_raw(record, || {
+            let head = format!("{version} set {} ", clean(key));
+            ui.bytes(&[head.as_bytes(), value.0.strip_suffix(b"\n").unwrap_or(&value.0), b"\n"].concat())
+        }),
     }
-    DONE
-}
-
-/// Prints how the entries with which `watch` begins differ from the versions that have been `shown`.
-fn show_differences(
-    ui: &Ui,
-    watch: &mut Watch,
-    keys: Keys<'_>,
-    shown: &mut BTreeMap<String, Revision>,
-) -> Result<(), Failure> {
-    let objects = snapshot(watch)?;
-    let mut former = std::mem::take(shown);
-    for entry in keys.in_order(&objects) {
-        if former.remove(entry.key) != Some(entry.version) {
-            show_change(ui, Action::Create, entry)?;
-        }
-        shown.insert(entry.key.to_owned(), entry.version);
-    }
-    let version = Watch::position(watch).map_or(Revision(0), |(_, revision)| revision);
-    for key in former.keys() {
-        show_change(ui, Action::Remove, StoredEntry { map: keys.map, key, value: &[], version })?;
-    }
-    Ok(())
-}
-
-/// Whether a watch's manager reaches the majority and keeps up with it. One that does not is as quiet as a map without changes.
-struct Contact {
-    confirmed_at: Instant,
-    is_cut_off: bool,
-}
-
-impl Contact {
-    /// Makes a read that needs the majority and all its changes, if one is due. Returns the mark to print if the state has changed.
-    fn probe(&mut self, client: &mut Client) -> Option<&'static str> {
-        if monotonic().since(self.confirmed_at) < PROBE_PERIOD {
-            return None;
-        }
-        if client.query(QueryKind::RootCa, false, PROBE_PERIOD).is_ok() {
-            self.confirmed_at = monotonic();
-            return std::mem::take(&mut self.is_cut_off).then_some("connected");
-        }
-        if self.is_cut_off || monotonic().since(self.confirmed_at) < PROBE_PERIOD + ELECTION_PATIENCE {
-            return None;
-        }
-        self.is_cut_off = true;
-        Some("cut-off")
-    }
-}
-
-/// Prints a line about the watch itself, with the version up to which it has reported.
-fn show_mark(ui: &Ui, watch: &Watch, mark: &str) -> Result<Written, Failure> {
-    let version = watch.position().map_or(Revision(0), |(_, revision)| revision);
-    ui.stream(|| json!({ "action": mark, "version": version }), || format!("{version} {mark}"))
-}
-
-fn show_change(ui: &Ui, action: Action, entry: StoredEntry<'_>) -> Result<Written, Failure> {
-    let StoredEntry { key, value, version, .. } = entry;
-    if action == Action::Remove {
-        let record = || json!({ "action": "remove", "key": key, "version": version });
-        return ui.stream(record, || format!("{version} remove {key}"));
-    }
-    let record = || {
-        let mut record = document(entry);
-        record["action"] = json!("set");
-        record
-    };
-    if stdout().is_terminal() {
-        return ui.stream(record, || format!("{version} set {key} {}", String::from_utf8_lossy(value)));
-    }
-    ui.stream_raw(record, || {
-        let head = format!("{version} set {} ", clean(key));
-        ui.bytes(&[head.as_bytes(), value.strip_suffix(b"\n").unwrap_or(value), b"\n"].concat())
-    })
-}
-
-fn begin_watch(context: &mut CommandContext, map: Option<&str>) -> Result<Watch, Failure> {
-    map.map_or(Ok(()), map::check_name)?;
-    // After this read the manager has every acknowledged write.
-    context.query(QueryKind::RootCa)?;
-    Ok(context.client.watch_map(map, context.timeout)?)
-}
-
-/// Reads the entries with which a watch begins. They are all of one moment.
-fn snapshot(watch: &mut Watch) -> Result<Vec<Object>, Failure> {
-    let mut all = Vec::new();
-    while let Some(WatchItem::Snapshot { objects }) = watch.next_until(None)? {
-        all.extend(objects);
-    }
-    Ok(all)
-}
-
-/// `value` is null if the bytes are not UTF-8.
-fn document(entry: StoredEntry<'_>) -> Value {
-    json!({
-        "key": entry.key,
-        "version": entry.version,
-        "value": str::from_utf8(entry.value).ok(),
-        "value_base64": base64::encode(entry.value),
-    })
 }
 
 fn shortened(ListedValue { bytes, value, .. }: &ListedValue) -> String {
@@ -438,6 +310,3 @@ fn shortened(ListedValue { bytes, value, .. }: &ListedValue) -> String {
 const LONGEST_SHOWN_VALUE: usize = 60;
 /// How often a quiet watch looks whether its reader has ended.
 const READER_PERIOD: Duration = Duration::from_millis(250);
-const PROBE_PERIOD: Duration = Duration::from_secs(1);
-/// An election after the loss of a leader is over by then. The library's watch waits as long.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(3);

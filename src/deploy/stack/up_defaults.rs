@@ -7,7 +7,7 @@ use super::convert::ComposeOptions;
 use super::plan::DeployPlan;
 use super::step::Action;
 use super::{ServiceDefinition, Stack};
-use skep_base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, SCHEDULE, UP};
+use skep_base::types::labels::{CONCURRENT_VOLUMES, DISCONNECT_WAIT, EXCLUSIVE, SCHEDULE, UP};
 use skep_base::types::object::{PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder};
 use skep_base::types::workload::devices::HostAccess;
 use skep_base::types::workload::https::route;
@@ -56,6 +56,9 @@ pub(super) fn add_defaults(
 fn can_start_first(spec: &ServiceSpec, old: Option<&ServiceSpec>, needs_one_machine: bool) -> bool {
     // Only a service with a route starts first.
     if route::ports(&spec.annotations.labels).is_empty() {
+        return false;
+    }
+    if spec.annotations.labels.contains_key(EXCLUSIVE.key) {
         return false;
     }
     // Two tasks on one node cannot share a port in host mode.

@@ -134,9 +134,14 @@ impl Clock {
         step_ms
     }
 
+    /// Returns the steady time of a reading of the monotonic clock.
+    pub fn steady_of(&self, monotonic_ms: u64) -> u64 {
+        self.term_began_ms + monotonic_ms.saturating_sub(self.origin_ms.unwrap_or(monotonic_ms))
+    }
+
     /// The steady time at `now`.
     pub(super) fn steady_at(&self, now: Now) -> u64 {
-        self.term_began_ms + now.monotonic_ms.saturating_sub(self.origin_ms.unwrap_or(now.monotonic_ms))
+        self.steady_of(now.monotonic_ms)
     }
 
     /// Takes the state that the term begins with. [`Self::inherit_tasks`] must follow for all its tasks, in order.

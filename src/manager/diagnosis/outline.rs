@@ -8,10 +8,13 @@ use std::fmt;
 
 use super::{Condition, Diagnosis, ServiceSymptom, Symptom};
 use crate::backup::standby;
+use crate::exclusive::Wait;
 use crate::orchestrator::record::Record;
 use skep_base::sys::order::Order as _;
+use skep_base::types::duration::short_duration;
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::details::TaskCause;
+use skep_base::types::workload::exclusive::wait_ms;
 
 /// A symptom without any text of a task or a node. Of two that affect as many tasks, the earlier variant is named first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +28,8 @@ pub enum Outline {
         obstacle: &'static str,
         nodes: usize,
     },
+    /// Holds how long after the last renewal of the exclusive task before it the task may start, in milliseconds.
+    AwaitsPermit(u64),
     Ended(Ending),
     /// A whole clause that depends on nothing.
     Plain(&'static str),
@@ -107,6 +112,11 @@ impl Diagnosis<'_> {
             Symptom::Failing | Symptom::Stopping { .. } | Symptom::ServesUntilPull(_) | Symptom::ServesUntilMove => {
                 Outline::Leaving
             }
+            Symptom::AwaitsExclusive(Wait::Holder(holder)) => Outline::AwaitsPermit(wait_ms(holder.duration_ms)),
+            Symptom::AwaitsExclusive(Wait::FormerPermits { wait_ms }) => Outline::AwaitsPermit(*wait_ms),
+            Symptom::AwaitsExclusive(Wait::Unguarded(_)) => {
+                Outline::Plain("waits until a node reports the end of the task before it")
+            }
             Symptom::AwaitsData => Outline::Plain("waits for its data"),
             Symptom::AwaitsCertificate(_) | Symptom::ServesUntilCertificate(_) => {
                 Outline::Plain("waits for a certificate")
@@ -162,6 +172,11 @@ impl fmt::Display for Outline {
             Self::Restarted(None) => f.write_str("is restarted"),
             Self::NoNode { obstacle, nodes: 1 } => write!(f, "{obstacle} on 1 node"),
             Self::NoNode { obstacle, nodes } => write!(f, "{obstacle} on {nodes} nodes"),
+            Self::AwaitsPermit(wait_ms) => write!(
+                f,
+                "waits for the exclusive task before it, at most until {} after its last renewal",
+                short_duration(*wait_ms)
+            ),
             Self::Ended(ending) => ending.fmt(f),
             Self::Plain(text) | Self::Flaw(text) => f.write_str(text),
             Self::InState(TaskState::Starting) => f.write_str("is starting, or waits for its health check"),

@@ -9,7 +9,7 @@ use crate::orchestrator::record::Rebalance;
 use crate::orchestrator::restart::{self, Exhausted};
 use crate::orchestrator::update;
 use crate::orchestrator::view::{Entry, Slot, View};
-use crate::scheduler;
+use crate::{exclusive, scheduler};
 use skep_base::types::object::{Task, TaskState};
 use skep_base::types::workload::ReasonKind;
 use skep_base::types::workload::details::TaskCause;
@@ -26,6 +26,8 @@ pub(crate) enum Symptom<'a> {
     /// It mounts the certificate of this host, which does not exist yet.
     AwaitsCertificate(String),
     AwaitsPredecessor,
+    /// It waits until another task of its name can no longer run, because one of the two is exclusive.
+    AwaitsExclusive(exclusive::Wait<'a>),
     AwaitsDependency(Dependency<'a>),
     /// It waits for its restart delay. The history may no longer have the task before it.
     AwaitsRestart(Option<&'a Task>),
@@ -185,6 +187,9 @@ fn of_idle_task<'a>(view: &View<'a>, slot: &Slot<'a>, entry: &Entry<'a>) -> Symp
 
 /// Returns why the orchestrator has not told a task to start.
 fn of_held_task<'a>(view: &View<'a>, slot: &Slot<'a>, entry: &Entry<'a>) -> Symptom<'a> {
+    if let Some(wait) = view.exclusive_wait(entry.task) {
+        return Symptom::AwaitsExclusive(wait);
+    }
     if slot.entries.iter().any(|other| view.is_stopping(other.task)) {
         return Symptom::AwaitsPredecessor;
     }

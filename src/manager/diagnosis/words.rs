@@ -76,6 +76,7 @@ pub(super) fn describe(view: &View<'_>, task: &Task, symptom: &Symptom<'_>) -> S
         Symptom::AwaitsData => format!("waits: {error}"),
         Symptom::AwaitsCertificate(host) => format!("waits for the certificate of {host}"),
         Symptom::AwaitsPredecessor => "waits for the task before it to stop".to_owned(),
+        Symptom::AwaitsExclusive(wait) => wait.describe(view.state),
         Symptom::AwaitsDependency(dependency) => dependency.text(),
         Symptom::AwaitsRestart(Some(last)) => {
             format!("waits for its restart delay; the task before it {}", ending(view, last))

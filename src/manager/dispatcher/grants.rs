@@ -17,10 +17,11 @@ use skep_consensus::store::State;
 
 /// Returns the terms of a task's grant, or `None` if it gets none.
 ///
-/// A job gets none, because only the leader knows whether its slot has completed. Neither does a task without a service.
+/// A job gets none, because only the leader knows whether its slot has completed. Neither does a task without a service,
+/// nor an exclusive one, which must not run without a leader.
 pub fn terms(state: &State, task: &Task) -> Option<Terms> {
     let is_wanted = task.is_wanted() || is_awaited(task);
-    if !is_wanted || task.status.state.is_terminal() || task.job_iteration.is_some() {
+    if !is_wanted || task.status.state.is_terminal() || task.job_iteration.is_some() || task.is_exclusive() {
         return None;
     }
     let service = state.service(task.service_id?)?;

@@ -19,7 +19,7 @@ pub(super) fn node_after(view: &View<'_>, slot: &Slot<'_>, last: &Entry<'_>) -> 
     let has_exited = matches!(last.task.status.state, TaskState::Complete | TaskState::Failed);
     let is_alone = slot.entries.iter().all(|entry| !view.is_stopping(entry.task));
     let may_restart = settings::restart_policy(&view.service.spec).condition != RestartCondition::None;
-    (has_exited && is_alone && may_restart).then_some(node.id)
+    (has_exited && is_alone && may_restart && !last.task.is_exclusive()).then_some(node.id)
 }
 
 /// Returns what is left of the delay of a task that has lost its node during that delay. Its successor waits for that long.

@@ -43,9 +43,11 @@ use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::scheduler::Scheduler;
 use crate::volumes;
 use skep_base::types::object::{Node, Service, ServiceMode, Task, TaskState};
+use skep_base::types::record::StoredRecord;
 use skep_base::types::workload::backup::Standby;
 use skep_base::types::workload::change::TaskEdit;
-use skep_base::types::{NodeId, ObjectId, Selector};
+use skep_base::types::workload::exclusive::{FormerPermits, Holder};
+use skep_base::types::{Kind, NodeId, ObjectId, Selector};
 use skep_consensus::store::State;
 
 #[cfg(any(test, feature = "testing"))]
@@ -205,6 +207,7 @@ impl Controller for Orchestrator {
                 self.services.extend(self.global.iter().copied());
             }
             Changed::Record { old, new } => {
+                self.follow_exclusive_record(state, old, new);
                 // A move's hold may replace a backup's, which has stopped fewer tasks.
                 let former = old.and_then(volumes::holds::held).and_then(|it| Some(it.hold?.id));
                 let began = new.and_then(volumes::holds::held).filter(|it| it.hold.map(|hold| hold.id) != former);
@@ -265,6 +268,21 @@ impl Orchestrator {
         match task.service_id {
             Some(service) if self.agendas.contains_key(&service) => self.slots.mark((service, task.slot)),
             service => self.services.extend(service),
+        }
+    }
+
+    /// Marks the services for which a slot has become free, or whose task was revoked.
+    fn follow_exclusive_record(&mut self, state: &State, old: Option<StoredRecord<'_>>, new: Option<StoredRecord<'_>>) {
+        let mut services = Vec::new();
+        if let Some(holder) = old.and_then(StoredRecord::decode::<Holder>) {
+            services.extend(state.by_name(Kind::Service, &holder.service).map(|stored| stored.object.id()));
+        } else if new.is_some_and(StoredRecord::is::<FormerPermits>) {
+            services.extend(state.services().map(|service| service.id));
+        }
+        for id in services {
+            self.indexes.remove(&id);
+            self.agendas.remove(&id);
+            self.services.mark(id);
         }
     }
 

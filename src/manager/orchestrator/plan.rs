@@ -10,9 +10,8 @@ use super::restart;
 use super::returns;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::controller::Batch;
-use crate::exposure;
 use crate::settings::{proxy_protocol, routes};
-use crate::{traffic, volumes};
+use crate::{exclusive, exposure, traffic, volumes};
 use skep_base::types::labels;
 use skep_base::types::object::{
     Annotations, ContainerSpec, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskSpec, TaskState,
@@ -118,6 +117,9 @@ impl<'p, 'a> Plan<'p, 'a> {
             job_iteration: service.job_status.map(|job| job.iteration),
             ..Task::default()
         };
+        if task.is_exclusive() || self.view.exclusive_wait(&task).is_some() {
+            task.desired_state = TaskState::Ready;
+        }
         let is_isolated = isolation::is_needed(self.view.state, &task);
         record.networking = if is_isolated { Networking::Isolated } else { Networking::Attached };
         if is_isolated {
@@ -141,13 +143,17 @@ impl<'p, 'a> Plan<'p, 'a> {
         }
         let is_due = entry.task.desired_state == TaskState::Ready
             && self.view.has_passed(self.view.clock.created_ms(entry.task), entry.record.delay_ms)
-            && !self.has_stopping_task(slot);
+            && !self.has_stopping_task(slot)
+            && self.view.exclusive_wait(entry.task).is_none();
         if !is_due {
             return false;
         }
         match boot_order::hold(self.view, entry).map(boot_order::Hold::wait) {
             None => {
                 self.edit(entry.task, TaskEdit::SetDesiredState(self.goal()));
+                for operation in exclusive::admit(self.view.state, entry.task) {
+                    self.batch.push(operation);
+                }
                 self.mark_lost(slot);
             }
             boot_wait if boot_wait == entry.record.boot_wait => return false,

@@ -30,6 +30,8 @@ pub(crate) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
     let policy = settings::restart_policy(&view.service.spec);
     let state = last.task.status.state;
     let is_allowed = match policy.condition {
+        // One outage of the majority must not end an exclusive service for good.
+        _ if !ended_by_itself(last) && last.task.is_exclusive() => true,
         // These tasks did not get their one run, or lost it to a node that has come back.
         _ if !ended_by_itself(last)
             && (last.task.node_id.is_none() || view.service.spec.mode == ServiceMode::Global) =>

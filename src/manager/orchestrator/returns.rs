@@ -18,9 +18,9 @@ use crate::volumes::{self, Ties};
 use skep_base::types::object::Task;
 use skep_base::types::workload::restart::may_be_running;
 
-/// Whether a task that is about to be retired gets the mark.
+/// Whether a task that is about to be retired gets the mark. An exclusive task does not outlive the loss of its node.
 pub(super) fn may_await(view: &View<'_>, task: &Task) -> bool {
-    may_be_running(task) && task.job_iteration.is_none() && view.is_unreachable(task)
+    may_be_running(task) && task.job_iteration.is_none() && !task.is_exclusive() && view.is_unreachable(task)
 }
 
 /// Takes an awaited task of the slot back, or stops waiting for it. Returns whether it did either.

@@ -158,6 +158,7 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
         && if is_move { is_overdue_move(view, newer) } else { view.has_failed_update(newer) };
     let is_given_up = is_hung && view.is_paused() && !is_move && !first_start::may_be_migrating(view, newer.task);
     let has_taken_over = view.has_settled(newer.task) && !is_unanswered && !view.is_silent(newer.task);
+    let cannot_overlap = newer.task.needs_stop_first() || newer.task.is_exclusive() || older.task.is_exclusive();
     let loser = if is_superseded || is_given_up {
         newer
     } else if has_taken_over || is_hung && view.is_drained(older.task) {
@@ -170,7 +171,7 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
         // A rebalance is not worth a task that serves.
         plan.set_record(older.task, &Record { rebalance: Rebalance::Stays, ..older.record.clone() });
         newer
-    } else if newer.task.needs_stop_first() && !view.is_paused() {
+    } else if cannot_overlap && !view.is_paused() {
         if view.is_updating() {
             plan.set_update_state(view.update_state(), FELL_BACK);
         }

@@ -14,7 +14,7 @@ use crate::controller::Clock;
 use crate::https::mounted::Candidates;
 use crate::scheduler::{holds_resources, slot_tasks};
 use crate::settings::{self, Pinning, Settings, TaskTemplate};
-use crate::volumes;
+use crate::{exclusive, volumes};
 use skep_base::types::labels::DRAIN;
 use skep_base::types::object::{
     Availability, MembershipState, Node, NodeState, Service, ServiceMode, Task, TaskSpec, TaskState, UpdateConfig,
@@ -44,6 +44,7 @@ pub(crate) struct View<'a> {
     probes: OnceCell<RouteProbes<'a>>,
     dependencies: OnceCell<Vec<Dependency<'a>>>,
     certificates: OnceCell<Candidates>,
+    has_holders: OnceCell<bool>,
     /// For each older spec version, whether its tasks run the present template.
     same_template: RefCell<BTreeMap<Option<Revision>, bool>>,
     /// The earliest time that [`Self::has_passed`] was asked about and that has not come.
@@ -116,6 +117,7 @@ impl<'a> View<'a> {
             probes: OnceCell::new(),
             dependencies: OnceCell::new(),
             certificates: OnceCell::new(),
+            has_holders: OnceCell::new(),
             same_template: RefCell::default(),
             next_deadline_ms: Cell::new(None),
         }
@@ -255,6 +257,19 @@ impl<'a> View<'a> {
         if mounted::is_mounted(labels) { self.certificates().missing_host(labels) } else { None }
     }
 
+    /// Returns the exclusive task, or the doubt about one, that keeps this task from starting.
+    pub fn exclusive_wait(&self, task: &Task) -> Option<exclusive::Wait<'a>> {
+        if !task.is_exclusive() && !self.has_holders.get_or_init(|| exclusive::has_holders(self.state)) {
+            return None;
+        }
+        let wait = exclusive::wait_of(self.state, task);
+        if matches!(wait, Some(exclusive::Wait::Unguarded(_))) {
+            // That task may belong to a removed service, whose changes cause no pass over this one.
+            self.look_again_at(self.clock.now_ms() + UNGUARDED_POLL_MS);
+        }
+        wait
+    }
+
     pub fn node_of(&self, task: &Task) -> Option<&'a Node> {
         self.state.node(task.node_id?)
     }
@@ -274,8 +289,11 @@ impl<'a> View<'a> {
         task.is_serving() && !self.is_unreachable(task) && !self.is_silent(task)
     }
 
-    /// Whether the swarm no longer waits for the task's node.
+    /// Whether the swarm no longer waits for the task's node. For an exclusive task, its renewals alone decide that.
     pub fn is_lost(&self, task: &Task) -> bool {
+        if task.is_exclusive() && task.desired_state > TaskState::Ready && !task.status.state.is_terminal() {
+            return !exclusive::is_permitted(self.state, task);
+        }
         self.is_unreachable(task)
             && self.node_of(task).is_none_or(|node| {
                 let wait_ms = self.settings.disconnect_wait_ms;
@@ -479,5 +497,6 @@ impl<'a> Slot<'a> {
     }
 }
 
+const UNGUARDED_POLL_MS: u64 = 500;
 const SETTLE_MS: u64 = 200;
 const ENGINE_START_MS: u64 = 120_000;

@@ -14,6 +14,7 @@ use skep_base::types::workload::backup::{BackupRequest, BackupSettings, BackupSt
 use skep_base::types::workload::checkup::Checkup;
 use skep_base::types::workload::defaults::{GivenUid, PROCESS_UIDS, ServiceDefaults};
 use skep_base::types::workload::disk::DiskReport;
+use skep_base::types::workload::exclusive::{FormerPermits, Holder};
 use skep_base::types::workload::failover::FailoverSettings;
 use skep_base::types::workload::harm::SharedData;
 use skep_base::types::workload::https::HttpsSettings;
@@ -63,6 +64,8 @@ pub(super) static KINDS: &[Entry] = &[
     Entry::of::<DiskReport>(),
     Entry::of::<EntryReport>(),
     Entry::of::<FailoverSettings>(),
+    Entry::of::<Holder>(),
+    Entry::of::<FormerPermits>(),
     Entry::of::<Flaps>(),
     Entry::of::<Founding>(),
     Entry::of::<Vacancy>(),

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::load::{NodeLoad, host_ports, reservations};
+use super::load::{NodeLoad, holds_resources, host_ports, reservations};
 use crate::allocator::port_name;
 use crate::backup::standby;
 use crate::constraint::{Constraint, has_level, has_platform, platforms};
 use crate::volumes::unpinned::UnpinnedVolume;
 use crate::volumes::{self, Ties};
-use crate::{encryption, guard};
+use crate::{encryption, exclusive, guard};
 use skep_base::types::NodeId;
 use skep_base::types::duration::short_duration;
-use skep_base::types::labels::{self, DEVICES};
+use skep_base::types::labels::{self, DEVICES, EXCLUSIVE, MAPS};
 use skep_base::types::object::{
     Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task, TaskSpec,
 };
@@ -44,6 +44,8 @@ pub struct Needs<'a> {
     /// Whether a silent node is an obstacle. For a task with data it is none: the node may be back in seconds, and on
     /// another node the task would start without its data and stay there.
     avoids_silent_nodes: bool,
+    /// The nodes that have stopped renewing the permit of an earlier task of its slot, and have not reported its end since.
+    unresponsive_nodes: Vec<NodeId>,
 }
 
 /// The first thing that keeps a task off a node.
@@ -66,6 +68,8 @@ pub enum Obstacle<'a> {
     OtherService(&'a str),
     Device(&'a str),
     NoInit,
+    /// The node runs containers with Docker or Podman, and this label needs the shim as their parent.
+    Engine(&'static str),
     /// With the reason.
     NoTunnel(&'a str),
     Down {
@@ -144,6 +148,7 @@ impl<'a> Needs<'a> {
                 .or_else(|| guard::busy_data(state, task)),
             outdated_copies: Vec::new(),
             avoids_silent_nodes: true,
+            unresponsive_nodes: unresponsive_nodes(state, task),
             ties,
         }
     }
@@ -162,6 +167,7 @@ impl<'a> Needs<'a> {
             .or_else(|| self.unusable_volume(node))
             .or_else(|| self.unavailability(node))
             .or_else(|| self.outdated(node))
+            .or_else(|| self.engine(node))
             .or_else(|| self.missing_device(node))
             .or_else(|| self.missing_init(node))
             .or_else(|| self.needs_tunnel.then(|| node.description.tunnel_obstacle()).flatten().map(Obstacle::NoTunnel))
@@ -205,6 +211,12 @@ impl<'a> Needs<'a> {
         sources.find(|source| node.description.has_device(source) != Some(true)).map(Obstacle::Device)
     }
 
+    fn engine(&self, node: &Node) -> Option<Obstacle<'_>> {
+        let labels = &self.task.service_annotations.labels;
+        let label = [EXCLUSIVE.key, MAPS.key].into_iter().find(|key| labels.contains_key(*key))?;
+        (!node.description.runs_in_shim(self.task.spec.executor())).then_some(Obstacle::Engine(label))
+    }
+
     fn missing_init(&self, node: &Node) -> Option<Obstacle<'_>> {
         let wants_init = self.task.spec.container().is_some_and(|it| !it.is_host() && it.init == Some(true));
         (wants_init && node.description.lacks_init()).then_some(Obstacle::NoInit)
@@ -216,6 +228,7 @@ impl<'a> Needs<'a> {
             (NodeState::Down, _) => Some(Obstacle::Down { since_ms: node.meta.updated_at.0 }),
             (NodeState::Unknown | NodeState::Disconnected, _) => Some(Obstacle::NotReady),
             _ if self.avoids_silent_nodes && node.is_silent() => Some(Obstacle::NotReady),
+            _ if self.unresponsive_nodes.contains(&node.id) => Some(Obstacle::NotReady),
             _ if node.is_awaited() || node.spec.membership != MembershipState::Accepted => Some(Obstacle::NotReady),
             (_, Availability::Pause) => Some(Obstacle::Paused),
             (_, Availability::Drain) => Some(Obstacle::Drained),
@@ -287,6 +300,7 @@ impl<'a> Obstacle<'a> {
             Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
             Self::Device(_) => "missing device",
             Self::NoInit => "missing init program",
+            Self::Engine(_) => "needs built-in containers",
             Self::NoTunnel(_) => "cannot encrypt traffic",
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
             Self::NoExecutor(_) | Self::NoLocalRuntime | Self::ExecutorUnavailable(_) => "missing executor",
@@ -341,6 +355,9 @@ impl<'a> Obstacle<'a> {
             Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
             Self::Device(path) => format!("{lacks} the device {path}"),
             Self::NoInit => format!("{lacks} the package catatonit or tini, which init needs"),
+            Self::Engine(label) => {
+                format!("{has} Docker or Podman, and {label} needs built-in containers (`--executor builtin`)")
+            }
             Self::NoTunnel(reason) => format!("cannot encrypt traffic ({reason})"),
             // A time that lies ahead is of another clock, and gives no age.
             Self::Down { since_ms } => match now_ms.checked_sub(*since_ms) {
@@ -372,6 +389,15 @@ impl<'a> Obstacle<'a> {
             Self::MaxReplicas(most) => format!("{has} the {most} replicas that --replicas-max-per-node allows"),
         }
     }
+}
+
+/// A node is down only long after it has stopped renewing permits, and a successor must not go there meanwhile.
+fn unresponsive_nodes(state: &State, task: &Task) -> Vec<NodeId> {
+    if !task.is_exclusive() {
+        return Vec::new();
+    }
+    let is_revoked = |other: &&Task| holds_resources(other) && exclusive::is_revoked(state, other);
+    super::slot_tasks(state, task).filter(is_revoked).filter_map(|other| other.node_id).collect()
 }
 
 const MIB: i64 = 1 << 20;

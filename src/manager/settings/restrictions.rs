@@ -3,7 +3,7 @@
 //! Other settings without effect only get [`warnings`](super::warnings). These are refused, because their author would
 //! rely on them. A stored spec keeps them.
 
-use skep_base::types::labels::{DOCKER_SOCKET, FIREWALL, PORT_ADDRESSES};
+use skep_base::types::labels::{DOCKER_SOCKET, EXCLUSIVE, FIREWALL, PORT_ADDRESSES};
 use skep_base::types::object::{NetworkSpec, ServiceSpec};
 use skep_base::types::workload::https::route::{self, HttpRoute};
 use skep_base::types::{Code, Status};
@@ -21,7 +21,7 @@ pub struct Restriction {
 pub fn of_service(spec: &ServiceSpec) -> Vec<Restriction> {
     let labels = &spec.annotations.labels;
     let mut found = Vec::new();
-    for own in [DOCKER_SOCKET.key, FIREWALL.key, PORT_ADDRESSES.key] {
+    for own in [DOCKER_SOCKET.key, EXCLUSIVE.key, FIREWALL.key, PORT_ADDRESSES.key] {
         // The service has the setting, so a stray copy takes nothing away.
         if labels.contains_key(own) {
             continue;

@@ -1,6 +1,6 @@
 //! Hosts the node's task manager, connects it to a manager in either role, and builds the node's description.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::fs::MetadataExt as _;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -323,6 +323,16 @@ impl Uplink {
         fallback.push_back(peer.clone());
         Some(peer)
     }
+
+    fn connect_to(&self, manager: NodeId, addr: &str, hello: Hello, timeout: Duration) -> Result<Client, Status> {
+        let mut target = self.own.target(addr, wall_ms(), || hello)?;
+        target.expected = Some(manager);
+        Client::tls(target, timeout).map_err(ClientError::into_status)
+    }
+}
+
+fn no_manager() -> Status {
+    Status::new(Code::Unavailable, "the node has no manager")
 }
 
 impl Connector for Uplink {
@@ -339,19 +349,47 @@ impl Connector for Uplink {
     }
 
     fn connect(&self) -> Result<Client, Status> {
-        let none = || Status::new(Code::Unavailable, "the node has no manager");
-        let source = self.lock().clone().ok_or_else(none)?;
+        let source = self.lock().clone().ok_or_else(no_manager)?;
         let ((manager, addr), hello) = match source {
             Source::Local(socket) => match self.next_fallback() {
                 Some(peer) => (peer, non_member_hello(&self.own.identity(), 0, 0, "")),
                 None => return Client::local(&socket, CONNECT_TIMEOUT).map_err(ClientError::into_status),
             },
-            Source::Session { link, hello } => (link.state().manager.ok_or_else(none)?, *hello),
+            Source::Session { link, hello } => (link.state().manager.ok_or_else(no_manager)?, *hello),
         };
-        let mut target = self.own.target(&addr, wall_ms(), || hello)?;
-        // The session or the peer link has already checked this manager's lineage.
-        target.expected = Some(manager);
-        Client::tls(target, CONNECT_TIMEOUT).map_err(ClientError::into_status)
+        self.connect_to(manager, &addr, hello, CONNECT_TIMEOUT)
+    }
+
+    fn connect_after(&self, failed: Option<NodeId>, timeout: Duration) -> (Option<NodeId>, Result<Client, Status>) {
+        let own = self.own.identity();
+        let source = self.lock().clone();
+        let mut managers: BTreeMap<NodeId, String> = lock(&self.managers).iter().cloned().collect();
+        let (usual, hello) = match &source {
+            Some(Source::Local(_)) => {
+                managers.insert(own.node_id, String::new());
+                (Some(own.node_id), non_member_hello(&own, 0, 0, ""))
+            }
+            Some(Source::Session { link, hello }) if link.duplicate().is_none() => {
+                // The node may reach its session's manager at another address than the one that the swarm lists.
+                let manager = link.state().manager;
+                managers.extend(manager.clone());
+                (manager.map(|(id, _)| id), (**hello).clone())
+            }
+            _ => return (None, Err(no_manager())),
+        };
+        let first = managers.keys().next().copied();
+        let chosen = match failed {
+            Some(failed) => managers.keys().copied().find(|id| *id > failed).or(first),
+            None => usual.or(first),
+        };
+        let Some(manager) = chosen else { return (None, Err(no_manager())) };
+        let client = match source {
+            Some(Source::Local(socket)) if manager == own.node_id => {
+                Client::local(&socket, timeout).map_err(ClientError::into_status)
+            }
+            _ => self.connect_to(manager, &managers[&manager], hello, timeout),
+        };
+        (Some(manager), client)
     }
 
     fn instance(&self) -> Instance {

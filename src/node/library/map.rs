@@ -11,6 +11,7 @@ use skep_base::sys::mutex::lock;
 use skep_base::sys::time::monotonic;
 use skep_base::types::map::{self, MapWrite, StoredEntry};
 use skep_base::types::object::Sensitive;
+use skep_base::types::record::Versioned;
 use skep_base::types::{Revision, Status};
 use skep_consensus::store::State;
 use skep_manager::maps;
@@ -66,6 +67,12 @@ pub struct Entry {
     pub version: u64,
 }
 
+impl Entry {
+    pub(super) fn of(mut found: Versioned<Sensitive>) -> Self {
+        Self { value: std::mem::take(&mut found.value.0), version: found.version.0 }
+    }
+}
+
 impl Map {
     pub(super) fn new(core: Arc<Core>, name: &str) -> Self {
         Self { core, name: name.into(), timeout: DEFAULT_TIMEOUT, fence: Fence::OfThread }
@@ -83,7 +90,7 @@ impl Map {
     pub fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
         self.check_key(key)?;
         let found = self.core.read_entry(&self.name, key, deadline_after(self.timeout))?;
-        Ok(found.map(|mut found| Entry { value: std::mem::take(&mut found.value.0), version: found.version.0 }))
+        Ok(found.map(Entry::of))
     }
 
     /// Reads a key from this node's own copy, which may be old. It needs no majority, and never waits.
@@ -264,7 +271,7 @@ impl Map {
     pub fn watch(&self) -> Result<Watch, Error> {
         map::check_name(&self.name).map_err(invalid)?;
         match self.core.manager() {
-            Ok(_) | Err(Error::Unavailable(_)) => Ok(Watch::new(self.core.clone(), self.name.clone())),
+            Ok(_) | Err(Error::Unavailable(_)) => Ok(Watch::new(self.core.clone(), &self.name)),
             Err(error) => Err(error),
         }
     }

@@ -88,7 +88,7 @@ impl Core {
             };
             // Any other refusal may come from a manager that knows nothing of this id, such as one that is being demoted.
             let is_about_keys = matches!(error.status().code, map::CONDITION_FAILED | Code::Aborted);
-            let covers_earlier = is_about_keys && !may_overtake_refusal(&body, error.status());
+            let covers_earlier = is_about_keys && !may_overtake_refusal(Call::Write, &body, error.status());
             let attempt = FailedAttempt { id, error, covers_earlier };
             let pause = match retries.next(attempt, deadline.since(monotonic()), &mut OsEntropy) {
                 NextStep::Resend(pause) => pause,

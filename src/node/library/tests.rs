@@ -295,7 +295,10 @@ fn entries_are_hidden_from_calls_for_resources_and_only_a_manager_writes_unaudit
     let swarm = Swarm::start(1, |builder| builder).unwrap();
     swarm[0].map("m").put("k", "v").unwrap();
     let mut client = swarm[0].client().unwrap();
-    assert_eq!(client.list(Kind::Resource, &skep_base::types::map::filter(None), false, TIMEOUT).unwrap(), []);
+    assert_eq!(
+        client.list(Kind::Resource, &skep_base::types::map::watch_request(None, None).filter, false, TIMEOUT).unwrap(),
+        []
+    );
     let id = skep_base::types::map::id("m", "k").to_string();
     assert!(client.query(QueryKind::Inspect(Kind::Resource, id), false, TIMEOUT).is_err());
     let unaudited = MapWrite { map: "m".to_owned(), is_by_program: true, ..MapWrite::default() };

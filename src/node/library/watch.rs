@@ -1,18 +1,17 @@
 //! Follows one map in this node's copy of the store.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::Duration;
 
 use super::core::{self, Core};
-use super::map::{Entry, entries, entry_of};
+use super::map::Entry;
 use crate::common::changes::{Changes, StoreInterest};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::RaftId;
-use skep_base::types::api::Action;
-use skep_base::types::map::StoredEntry;
+use skep_base::types::map::watch::{self, ELECTION_PATIENCE, Follower};
 use skep_consensus::store::{Cursor, Store};
+use skep_manager::maps;
 
 /// The changes of a map, in their order and without a gap. The iterator blocks, and ends with its node or when it is cancelled.
 ///
@@ -41,12 +40,10 @@ use skep_consensus::store::{Cursor, Store};
 #[derive(Debug)]
 pub struct Watch {
     core: Arc<Core>,
-    map: Arc<str>,
+    follower: Follower,
     canceller: Canceller,
     /// The member whose store is followed, and the position in it. `None` if [`Event::All`] comes next.
     position: Option<(RaftId, Cursor)>,
-    queued: VecDeque<Event>,
-    is_cut_off: bool,
     _interest: StoreInterest,
 }
 
@@ -94,16 +91,14 @@ impl Canceller {
 }
 
 impl Watch {
-    pub(super) fn new(core: Arc<Core>, map: Arc<str>) -> Self {
+    pub(super) fn new(core: Arc<Core>, map: &str) -> Self {
         let changes = core.monitors.changes.clone();
         Self {
             _interest: changes.watch_store(),
             canceller: Canceller { is_cancelled: Arc::default(), changes },
             core,
-            map,
+            follower: Follower::new(map, ""),
             position: None,
-            queued: VecDeque::new(),
-            is_cut_off: false,
         }
     }
 
@@ -124,47 +119,48 @@ impl Watch {
     /// Returns the next event, if there is one now.
     fn poll(&mut self) -> Option<Event> {
         let manager = self.core.manager().ok();
-        let cut_off_at = self.cut_off_at();
         // A node that has become a worker has no store to follow.
         let gets_changes = manager.as_ref().is_some_and(|manager| manager.raft.lags().own.is_none());
-        if self.is_cut_off && gets_changes && cut_off_at.is_none() {
-            self.is_cut_off = false;
-            self.position = None;
+        let lost_since =
+            if gets_changes { self.core.monitors.changes.leaderless_since() } else { Some(Instant::default()) };
+        if lost_since.is_none() {
+            self.follower.note_contact(None, monotonic());
         }
-        if let Some(manager) = &manager {
-            core::read(&manager.store, |store| self.fill_queue(manager.raft_id, store)).ok()?;
+        loop {
+            if let Some(manager) = &manager {
+                core::read(&manager.store, |store| self.fill_queue(manager.raft_id, store)).ok()?;
+            }
+            if !self.follower.has_events() && self.position.is_some() && !self.has_ended() {
+                self.follower.note_contact(lost_since, monotonic());
+            }
+            return Some(match self.follower.take_event()? {
+                watch::Event::All(all) => Event::All(all.into_iter().map(|(key, it)| (key, Entry::of(it))).collect()),
+                watch::Event::Set(key, entry) => Event::Set(key, Entry::of(entry)),
+                watch::Event::Removed(key) => Event::Removed(key),
+                watch::Event::CutOff => Event::CutOff,
+                watch::Event::Connected => {
+                    self.position = None;
+                    continue;
+                }
+            });
         }
-        if let Some(event) = self.queued.pop_front() {
-            return Some(event);
-        }
-        let is_cut_off = !gets_changes || cut_off_at.is_some_and(|at| at <= monotonic());
-        if is_cut_off && !self.is_cut_off && self.position.is_some() && !self.has_ended() {
-            self.is_cut_off = true;
-            return Some(Event::CutOff);
-        }
-        None
     }
 
     fn fill_queue(&mut self, member: RaftId, store: &Store) {
-        while self.queued.is_empty() {
+        while !self.follower.has_events() {
             let cursor = self.position.as_mut().filter(|(followed, _)| *followed == member);
             let Some(Ok(batches)) = cursor.map(|(_, cursor)| store.poll(cursor, BATCHES_AT_ONCE)) else {
                 let (state, cursor) = store.view_and_watch();
                 self.position = Some((member, cursor));
-                self.queued.push_back(Event::All(entries(&state, &self.map, "")));
-                return;
+                let mut entries = Vec::new();
+                maps::visit(&state, self.follower.map(), |entry| entries.push(entry));
+                return self.follower.begin(entries);
             };
             if batches.is_empty() {
                 return;
             }
             for event in batches.iter().flat_map(|batch| batch.events.iter()) {
-                match StoredEntry::of(&event.object.object).filter(|entry| *entry.map == *self.map) {
-                    Some(entry) if event.action == Action::Remove => {
-                        self.queued.push_back(Event::Removed(entry.key.to_owned()))
-                    }
-                    Some(entry) => self.queued.push_back(Event::Set(entry.key.to_owned(), entry_of(entry))),
-                    None => {}
-                }
+                self.follower.change(event.action, &event.object.object);
             }
         }
     }
@@ -191,6 +187,4 @@ impl Iterator for Watch {
     }
 }
 
-/// An election after the loss of a leader is over by then.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const BATCHES_AT_ONCE: usize = 64;

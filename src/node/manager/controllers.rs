@@ -35,6 +35,7 @@ use skep_manager::backup::{BackupRunner, Backups, Link};
 use skep_manager::controller::absences::AbsenceInbox;
 use skep_manager::controller::{Machine, Now, Proposal};
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
+use skep_manager::exclusive::{Renewals, Revoker};
 use skep_manager::https::certificates::{CertificateRunner, Issuer};
 use skep_manager::lag::LagWriter;
 use skep_manager::mending::Mender;
@@ -62,6 +63,7 @@ pub struct Links {
     pub absences: AbsenceInbox,
     pub own_view: OwnView,
     pub statuses: StatusInbox,
+    pub renewals: Renewals,
     pub surveys: Surveys,
     pub backups: Link,
     pub outages: Peers,
@@ -79,7 +81,8 @@ pub fn spawn(
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
-    let Links { absences, own_view, statuses, surveys, backups, outages, recorder, witness, hostname } = links;
+    let Links { absences, own_view, statuses, renewals, surveys, backups, outages, recorder, witness, hostname } =
+        links;
     absences.wake_with(mailbox.waiter.weak_notifier());
     let outage = OutageWatch::open(node_id, data_dir, delivery_runner(&mailbox, outages, metrics), recorder.clone());
     let runner = Runner {
@@ -89,6 +92,7 @@ pub fn spawn(
         raft,
         absences,
         statuses,
+        renewals,
         surveys,
         backups,
         recorder,
@@ -113,6 +117,7 @@ struct Runner {
     store: Arc<Store>,
     raft: Handle,
     statuses: StatusInbox,
+    renewals: Renewals,
     absences: AbsenceInbox,
     surveys: Surveys,
     backups: Link,
@@ -204,6 +209,7 @@ impl Runner {
             let mut controllers = orchestrator::controllers(self.surveys.clone());
             controllers.push(Box::new(revisions::StackLeaseReaper::default()));
             controllers.push(Box::new(revisions::RevisionReaper::default()));
+            controllers.push(Box::new(Revoker::new(leadership.term, self.renewals.clone())));
             controllers.push(Box::new(SparePlanner::default()));
             controllers.push(Box::new(Rollouts::new(&self.surveys, auditor(self.witness.clone()))));
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::leader::LeaderHandle;
 use super::monitor::Monitor;
+use super::router::Feed;
 use super::streams::Rendezvous;
 use crate::common::task_host::TaskHost;
 use skep_base::codec::envelope;
@@ -16,16 +17,20 @@ use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::access::Principal;
 use skep_base::types::api::Call;
 use skep_base::types::founding::{LogDefect, MENDING_LEVEL};
+use skep_base::types::map::{self, MapWrite};
 use skep_base::types::workload::instance::Instance;
-use skep_base::types::workload::wire::{NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead};
-use skep_base::types::{Code, NodeId, ObjectId, Outcome, Status};
+use skep_base::types::workload::wire::{
+    MapRead, NodeCall, NodeReport, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
+};
+use skep_base::types::{ChangeId, Code, NodeId, ObjectId, Outcome, Revision, Status};
 use skep_consensus::store::Store;
-use skep_manager::control::workload::{attachments, node_requests, rolled_back};
+use skep_manager::control::workload::{attachments, node_requests, rolled_back, task_maps};
 use skep_manager::control::{self, Control};
 use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::presence::SessionTable;
 use skep_manager::dispatcher::status::StatusInbox;
 use skep_manager::dispatcher::takeover::Tenure;
+use skep_manager::exclusive::Renewals;
 use skep_manager::level::PeerLevels;
 use skep_manager::volumes::live_on;
 use skep_transport::net::handler::{Incoming, StreamId};
@@ -38,6 +43,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Workloads {
     pub levels: PeerLevels,
     pub statuses: StatusInbox,
+    pub renewals: Renewals,
     /// Woken when a task status is queued.
     pub controllers: Option<LeaderHandle>,
     pub monitor: Monitor,
@@ -91,7 +97,7 @@ impl Workloads {
         by: Principal,
         attempt: u32,
         confirmed: bool,
-    ) -> Result<Step<AssignmentFeed>, Status> {
+    ) -> Result<Step<Feed>, Status> {
         let store = control.store();
         let here = control.context.node_id;
         if let Some(refusal) = control.stranger(request, confirmed) {
@@ -155,8 +161,17 @@ impl Workloads {
                     | NodeReport::Leave { .. }
                     | NodeReport::Record { .. }
                     | NodeReport::RolledBack { .. }
-                    | NodeReport::Mend { .. },
+                    | NodeReport::Mend { .. }
+                    | NodeReport::Permits(_),
                 ) if !confirmed => Step::Barrier,
+                (node, NodeReport::Permits(tasks)) => {
+                    let permits = self.renewals.grant(store, node, &tasks, monotonic().as_nanos() / 1_000_000)?;
+                    Step::Answer(envelope::encode_v2(&permits).into())
+                }
+                (node, NodeReport::WriteMap { task, change, after, write }) => {
+                    let request = of_task(change, after, write);
+                    control::workload::decide_for_task(&store.snapshot(), &request, (node, task), attempt, wall_ms())
+                }
                 (node, NodeReport::RolledBack { change, instance }) => {
                     step_down(node, change, instance, LogDefect::GoneBack, false)
                 }
@@ -175,7 +190,7 @@ impl Workloads {
             },
             Call::Session => {
                 let call: NodeCall = decode(request)?;
-                if !matches!(call, NodeCall::Routing(_)) {
+                if !matches!(call, NodeCall::Routing(_) | NodeCall::ReadMap { .. } | NodeCall::Revision) {
                     attendance.heard(node()?, monotonic());
                 }
                 match call {
@@ -194,6 +209,9 @@ impl Workloads {
                         _ => return Err(Status::new(Code::PermissionDenied, "a node can drop only its own boot memo")),
                     },
                     NodeCall::Logs { .. } => Step::Elsewhere,
+                    NodeCall::Revision => Step::Answer(envelope::encode_v2(&store.revision()).into()),
+                    NodeCall::ReadMap { stale: false, .. } if !confirmed => Step::Barrier,
+                    NodeCall::ReadMap { task, map, what, .. } => read_map(store, node()?, task, &map, what)?,
                     NodeCall::LiveVolumes if !confirmed => Step::Barrier,
                     NodeCall::LiveVolumes => {
                         Step::Answer(envelope::encode_v2(&live_on(&store.snapshot(), node()?)).into())
@@ -238,14 +256,14 @@ impl Workloads {
         node: NodeId,
         instance: Option<Instance>,
         open: fn(&mut Assignments<StreamId>, StreamId, NodeId, &Store),
-    ) -> Result<Step<AssignmentFeed>, Status> {
+    ) -> Result<Step<Feed>, Status> {
         let stream = request.stream;
         let tenure = Tenure::new(&request.caller, instance);
         if let Some(tenure) = &tenure {
             store.view(|state| tenure.check(state))?;
         }
         open(&mut self.assignments(), stream, node, store);
-        Ok(Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream, tenure }))
+        Ok(Step::Stream(Feed::Assignments(AssignmentFeed { assignments: self.assignments.clone(), stream, tenure })))
     }
 
     /// Maps the outcome of a write's change to its answer.
@@ -253,6 +271,9 @@ impl Workloads {
         match decode(request) {
             _ if request.call == Call::Report => match decode(request) {
                 Ok(NodeReport::RolledBack { .. } | NodeReport::Mend { .. }) => Step::Refuse(rolled_back::under_way()),
+                Ok(NodeReport::WriteMap { change, after, write, .. }) => {
+                    store.view(|state| control::workload::ended(state, &of_task(change, after, write), object, outcome))
+                }
                 Ok(NodeReport::Leave { .. }) => node_requests::leave_ended(outcome),
                 Ok(NodeReport::Record { .. }) => node_requests::record_ended(outcome),
                 _ => attachments::ended(outcome),
@@ -284,6 +305,27 @@ impl Drop for AssignmentFeed {
     fn drop(&mut self) {
         lock(&self.assignments).close(self.stream);
     }
+}
+
+/// Serves a task's read of a map. A listing may take long, so the thread `queries` makes it.
+fn read_map(store: &Store, node: NodeId, task: ObjectId, map: &str, what: MapRead) -> Result<Step<Feed>, Status> {
+    store.view(|state| task_maps::check_read(state, node, task, map))?;
+    Ok(match what {
+        MapRead::Entry { key } => {
+            let entry = store.view(|state| skep_manager::maps::read(state, map, &key));
+            Step::Answer(envelope::encode_v2(&WorkloadAnswer::MapEntry(entry)).into())
+        }
+        MapRead::Listing { .. } => Step::Elsewhere,
+        MapRead::Watch { from } => {
+            let watch = control::Watch::begin(store, map::watch_request(Some(map), from))?;
+            Step::Stream(Feed::Control(control::Feed::Watch(Box::new(watch))))
+        }
+    })
+}
+
+/// Returns a task's write as that of any client. A task's fence is its permit, and no term.
+fn of_task(change: ChangeId, after: Revision, write: MapWrite) -> WorkloadWriteRequest {
+    WorkloadWriteRequest { change, after, write: WorkloadWrite::Map(MapWrite { fence: None, ..write }) }
 }
 
 pub fn decode<T: DeserializeOwned>(request: &Incoming) -> Result<T, Status> {

@@ -41,7 +41,7 @@ use skep_base::codec::envelope;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::access::Principal;
 use skep_base::types::api::{Answer, Call, Hello, WatchRequest};
-use skep_base::types::{Code, Revision, Status};
+use skep_base::types::{Code, ObjectId, Revision, Status};
 
 mod ahead;
 mod assignments;
@@ -84,6 +84,8 @@ pub use local::connect_unix;
 pub use local::connect_unix_from;
 pub use logs::{LogEvent, LogOptions, Logs};
 pub use managers::ManagerAddress;
+#[doc(hidden)]
+pub use maps::MapWatch;
 pub use root::{given_root, own_root};
 pub use session::Session;
 pub use ssh::SshTarget;
@@ -107,6 +109,8 @@ pub struct Client {
     /// Until this time, [`Self::revision`] is recent enough for a new write.
     recent_until: Instant,
     reading: Reading,
+    /// The task for which a node reads and writes maps.
+    task: Option<ObjectId>,
     /// Is set once the node of this process, from which the client comes, has ended.
     node_end: Option<Arc<AtomicBool>>,
     /// Is set once that node has begun to stop.
@@ -171,7 +175,7 @@ impl Client {
     pub fn watch(&self, request: WatchRequest, timeout: Duration) -> Result<Watch, ClientError> {
         // After that end, the socket is that of a later node.
         let node_end = self.node_end.clone().filter(|has_ended| !has_ended.load(SeqCst));
-        Watch::begin(Self { node_end, ..Self::connect(self.target.clone(), timeout)? }, request, timeout)
+        Watch::begin(Self { node_end, ..Self::connect(self.target.clone(), timeout)? }, request, None, timeout)
     }
 
     /// Starts a backup on a separate connection to the same manager. With `stale`, the backup is of that manager's
@@ -195,6 +199,7 @@ impl Client {
             revision,
             recent_until,
             reading: Reading::default(),
+            task: None,
             node_end: None,
             node_stop: None,
         }

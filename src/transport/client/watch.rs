@@ -11,7 +11,8 @@ use skep_base::codec::{envelope, request};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::api::{Call, Query, WatchItem, WatchRequest};
 use skep_base::types::limits::MAX_FRAME_BYTES;
-use skep_base::types::{Code, Lineage, Revision, Status};
+use skep_base::types::workload::wire::{MapRead, NodeCall};
+use skep_base::types::{Code, Lineage, ObjectId, Revision, Status};
 
 /// The time that a reconnect attempt gets even if the caller's deadline is sooner.
 const MIN_RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,6 +24,8 @@ const PROBE_PERIOD: Duration = Duration::from_secs(2);
 pub struct Watch {
     client: Client,
     request: WatchRequest,
+    /// The task and its map, if a node watches that map for it.
+    of_task: Option<(ObjectId, String)>,
     /// How long to keep trying to reconnect.
     reconnect_timeout: Duration,
     /// The stream on the present connection; `None` when there is none.
@@ -55,12 +58,14 @@ impl Watch {
     pub(super) fn begin(
         client: Client,
         request: WatchRequest,
+        of_task: Option<(ObjectId, String)>,
         reconnect_timeout: Duration,
     ) -> Result<Self, ClientError> {
         let position = request.from;
         let mut watch = Self {
             client,
             request,
+            of_task,
             reconnect_timeout,
             stream: None,
             position,
@@ -78,6 +83,13 @@ impl Watch {
     /// The lineage and revision up to which events have been returned. A later watch can resume from there.
     pub const fn position(&self) -> Option<(Lineage, Revision)> {
         self.position
+    }
+
+    /// Makes the watch go on with a new snapshot.
+    pub(super) const fn begin_anew(&mut self) {
+        self.position = None;
+        self.begun = false;
+        self.stream = None;
     }
 
     /// Returns the next item, or `None` once the deadline has passed. With a deadline in the past, it returns only an
@@ -271,7 +283,14 @@ impl Watch {
     }
 
     fn open(&mut self, deadline: Instant) -> Result<(), ClientError> {
-        let body = request::encode(Call::Watch, u32::MAX, None, &envelope::encode(&self.request));
+        let (call, body) = match self.of_task.clone() {
+            Some((task, map)) => {
+                let what = MapRead::Watch { from: self.request.from };
+                (Call::Session, envelope::encode_v2(&NodeCall::ReadMap { task, map, stale: true, what }))
+            }
+            None => (Call::Watch, envelope::encode(&self.request)),
+        };
+        let body = request::encode(call, u32::MAX, None, &body);
         let patience = self.client.target.patience();
         self.probe_at = patience.map(|_| monotonic() + PROBE_PERIOD);
         let connection = self.client.connection(deadline)?;

@@ -9,6 +9,7 @@ use skep_base::codec::envelope;
 use skep_base::sys::entropy::{Entropy as _, OsEntropy};
 use skep_base::sys::time::{Instant, monotonic, wall_ms};
 use skep_base::types::api::{Answer, Call, Query, QueryKind, Write, WriteRequest};
+use skep_base::types::workload::wire::NodeCall;
 use skep_base::types::{ChangeId, ObjectId, Revision};
 
 /// The idempotency key of a write. A write is applied at most once, however often it is sent under the same id.
@@ -51,6 +52,15 @@ impl Client {
 
     /// Refreshes the revision on the open connection.
     fn ask_for_revision(&mut self) {
+        if self.task.is_some() {
+            // A worker may make no query.
+            let body = envelope::encode_v2(&NodeCall::Revision);
+            let deadline = monotonic() + REFRESH_TIMEOUT;
+            if let Ok(revision) = self.attempt_with(Call::Session, &body, deadline, envelope::decode_v2::<Revision>) {
+                self.set_revision(revision.max(self.revision));
+            }
+            return;
+        }
         let query = envelope::encode(&Query { stale: true, what: QueryKind::Status });
         if let Some(connection) = &mut self.connection {
             connection.ahead.discard_reads();
@@ -85,6 +95,17 @@ impl Client {
     pub(super) fn send_write(
         &mut self,
         given_id: Option<WriteId>,
+        retries: WriteRetries,
+        encode: impl FnMut(WriteId) -> Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        self.send_write_by(Call::Write, given_id, retries, encode, timeout)
+    }
+
+    pub(super) fn send_write_by(
+        &mut self,
+        call: Call,
+        given_id: Option<WriteId>,
         mut retries: WriteRetries,
         mut encode: impl FnMut(WriteId) -> Vec<u8>,
         timeout: Duration,
@@ -96,7 +117,7 @@ impl Client {
         loop {
             let connected = self.connection(deadline).map(|_| ());
             let is_connected = connected.is_ok();
-            let error = match connected.and_then(|()| self.attempt(Call::Write, &body, deadline)) {
+            let error = match connected.and_then(|()| self.attempt(call, &body, deadline)) {
                 Ok(Answer::Written { id, revision }) => {
                     // A retried write may have been committed long ago, so its revision may be older than the one that
                     // the client knows.
@@ -111,7 +132,7 @@ impl Client {
             // A refusal says nothing about an earlier attempt if the manager refused the connection, or was demoted and
             // now refuses every write.
             let is_from_manager = is_connected && self.hello.raft_id.is_some();
-            let covers_earlier = is_from_manager && !may_overtake_refusal(&body, error.status());
+            let covers_earlier = is_from_manager && !may_overtake_refusal(call, &body, error.status());
             let attempt = FailedAttempt { id, error, covers_earlier };
             match retries.next(attempt, deadline.since(monotonic()), &mut OsEntropy) {
                 NextStep::Resend(pause) => std::thread::sleep(pause),

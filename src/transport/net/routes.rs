@@ -15,6 +15,7 @@ use skep_base::types::api::Call;
 use skep_base::types::error::{Code, Status};
 use skep_base::types::event::Kind;
 use skep_base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use skep_base::types::map::MAX_VALUE_BYTES;
 use skep_base::types::{Caller, Role};
 
 /// Where the call is served.
@@ -99,7 +100,11 @@ pub const fn route(call: Call) -> Route {
             ..on_leader(change("issuing a certificate", Enroll, 30))
         },
         Call::CertificateStatus => on_leader(read("asking for a certificate", Enroll, 10)),
-        Call::Report => Route { body_limit: 32 * KIB, ..on_leader(change("a node's report of itself", Attach, 10)) },
+        // The body limit fits a task's write of the largest value to a map.
+        Call::Report => Route {
+            body_limit: MAX_VALUE_BYTES + 4 * KIB,
+            ..on_leader(change("a node's report of itself", Attach, 10))
+        },
         // The body limit fits a page of logs.
         Call::Session => Route { body_limit: 512 * KIB, ..read("a node's session", Node, 10) },
         // The body limit fits a 16-byte node id for each possible session.

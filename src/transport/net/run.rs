@@ -111,7 +111,7 @@ pub struct Limits {
     pub unauthenticated: usize,
     /// Unauthenticated connections from one source address, or from one IPv6 /64.
     pub unauthenticated_per_source: usize,
-    /// Connections of one worker; the oldest is closed when more come.
+    /// Connections of one worker; the oldest is closed when more come. Most are for its tasks' calls and watches of maps.
     pub per_worker: usize,
     /// Connections on the local socket; more are refused.
     pub local: usize,
@@ -146,7 +146,7 @@ impl Default for Limits {
             handshake: Duration::from_secs(5),
             unauthenticated: 256,
             unauthenticated_per_source: 64,
-            per_worker: 8,
+            per_worker: 192,
             local: 4096,
             http: 64,
             accept_burst: 64,

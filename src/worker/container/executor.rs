@@ -128,6 +128,10 @@ impl Executor for ContainerExecutor {
         })
     }
 
+    fn runs_in_shim(&self) -> bool {
+        true
+    }
+
     fn helpers(&self) -> Option<Helpers> {
         Some(self.shim.helpers())
     }

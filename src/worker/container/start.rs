@@ -140,6 +140,7 @@ fn prepare(shared: &Shared, launch: &Launch, Fetched { image, warning }: &Fetche
         runtime,
         files: reservation.files,
         api_socket: reservation.api.map(|api| layout::api_socket(&node.data_dir, api.access())),
+        maps_dir: None,
         network,
     };
     ignored.0.extend(warning.clone());
@@ -158,6 +159,8 @@ fn prepare(shared: &Shared, launch: &Launch, Fetched { image, warning }: &Fetche
         drain_limit_ms,
         keeps_unhealthy,
         is_job: task.job_iteration.is_some(),
+        is_exclusive: task.is_exclusive(),
+        has_maps: task.has_maps(),
         notes: Some(notes),
         warnings,
         is_restart: launch.restart.is_some(),

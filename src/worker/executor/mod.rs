@@ -133,6 +133,12 @@ pub trait Executor: Send + Sync {
         None
     }
 
+    /// Whether the shim is the parent of its tasks, so that they can be exclusive and have a socket for maps.
+    #[doc(hidden)]
+    fn runs_in_shim(&self) -> bool {
+        false
+    }
+
     /// Whether its tasks are threads of this process. Such an executor must honour [`Launch::restart`].
     #[doc(hidden)]
     fn runs_functions(&self) -> bool {
@@ -259,6 +265,8 @@ pub struct Reports {
     pub needs_init_program: bool,
     /// What the shim has kept for the task manager.
     pub memo: Option<Sensitive>,
+    /// The shim has a task with a socket for maps.
+    pub serves_maps: bool,
 }
 
 impl Reporter {
@@ -358,6 +366,11 @@ impl Reporter {
 
     pub(crate) fn proxy_counts(&self, counts: ProxyCounts) {
         self.lock().proxy = Some(counts);
+        self.wake.wake();
+    }
+
+    pub(crate) fn serves_maps(&self) {
+        self.lock().serves_maps = true;
         self.wake.wake();
     }
 

@@ -27,6 +27,9 @@ pub struct Directories {
     pub volumes: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_names: Vec<String>,
+    /// On a tmpfs. Contains the socket for maps, and stays the shim's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maps: Option<PathBuf>,
 }
 
 /// For a shim that cannot write to `/run`.
@@ -40,7 +43,7 @@ impl Directories {
         let scratch = ["/var/tmp", "/tmp"].into_iter().find(|dir| is_writable(dir));
         let scratch = scratch.context("cannot create a scratch directory: neither /var/tmp nor /tmp is writable")?;
         let [files, volumes] = [has_files, !volume_names.is_empty()].map(|has| has.then(choose_on_tmpfs).transpose());
-        Ok(Self { scratch: Some(random_name(scratch)), files: files?, volumes: volumes?, volume_names })
+        Ok(Self { scratch: Some(random_name(scratch)), files: files?, volumes: volumes?, volume_names, maps: None })
     }
 
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
@@ -72,8 +75,8 @@ impl Directories {
     /// Deletes the secrets and configs, and an empty scratch directory. Returns a scratch directory that has contents,
     /// which may take long to delete.
     pub fn remove(self) -> Option<PathBuf> {
-        if let Some(files) = &self.files {
-            remove_tree(files);
+        for dir in self.files.iter().chain(&self.maps) {
+            remove_tree(dir);
         }
         if let Some(Err(error)) = self.volumes.as_deref().filter(|dir| dir.exists()).map(detach_volumes) {
             warn!("cannot detach the volumes of a task: {}", describe(&error));

@@ -48,6 +48,9 @@ pub struct Plan {
     pub files: Option<PathBuf>,
     /// What a mount of the Docker socket gets.
     pub api_socket: Option<PathBuf>,
+    /// The directory of its socket for maps, which the shim chooses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maps_dir: Option<PathBuf>,
     pub network: NetworkPlan,
 }
 
@@ -136,6 +139,8 @@ const RUNC_PREFIXES: [&str; 4] =
 pub const RUNTIME_STATE: &str = "../../runtime";
 /// The node's data directory, from a task's directory.
 pub const DATA_DIR: &str = "../../..";
+/// Where a container has the directory of its socket for maps.
+pub const MAPS_DIR: &str = "/run/skep-maps";
 /// In the data directory.
 pub const IMAGES_DIR: &str = "images";
 pub const VOLUMES_DIR: &str = "volumes";

@@ -12,7 +12,7 @@ use std::process::Command;
 use rustix::fs::FileType;
 use rustix::process::{Resource, getrlimit};
 
-use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTIME_STATE};
+use super::bundle::{Bundle, CONFIG, MAPS_DIR, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTIME_STATE};
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
 use super::paths::read_below;
 use super::seccomp::Profile;
@@ -122,6 +122,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> io::Result<Config> {
             Some(Mount::bind(plan.files.as_ref()?.join(index.to_string()), target, true))
         }),
     );
+    mounts.extend(plan.maps_dir.iter().map(|dir| Mount::bind(dir, MAPS_DIR, true)));
     let mut args = [entrypoint, args].concat();
     if init == Some(true) {
         mounts.push(Mount::bind(runtime::init_program()?, INIT, true));

@@ -83,6 +83,10 @@ impl Executor for ProcessExecutor {
         self.shim.route_ports(ports);
     }
 
+    fn runs_in_shim(&self) -> bool {
+        true
+    }
+
     fn helpers(&self) -> Option<Helpers> {
         Some(self.shim.helpers())
     }

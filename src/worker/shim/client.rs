@@ -100,6 +100,16 @@ enum Order {
     Remove,
 }
 
+impl Order {
+    fn needs_guards(&self) -> bool {
+        match self {
+            Self::Start(launch) => launch.task.is_exclusive() || launch.task.has_maps(),
+            Self::StartContainer(spec) => spec.is_exclusive || spec.has_maps,
+            Self::Stop | Self::Remove => false,
+        }
+    }
+}
+
 impl ShimHandle {
     /// Starts the link. It runs `program shim` when a shim is needed and none answers.
     pub fn attach(
@@ -146,6 +156,7 @@ impl ShimHandle {
             sent_ports: None,
             takes_differences: false,
             follows_managers: false,
+            has_guards: false,
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
         self.attached.get_or_init(|| Attached { layout, mailbox, thread });
@@ -337,6 +348,8 @@ struct Link {
     takes_differences: bool,
     /// The shim of this connection can follow the managers, and so has a use for the node's key.
     follows_managers: bool,
+    /// The shim of this connection gives tasks their guards and their sockets for maps. An older one would start them without.
+    has_guards: bool,
 }
 
 /// What the task manager was last told.
@@ -495,7 +508,19 @@ impl Link {
 
     fn on_event(&mut self, event: Event) -> io::Result<()> {
         match event {
-            Event::Hello { version: VERSION, unavailable, memo, takes_differences, follows_managers } => {
+            Event::Hello {
+                version: VERSION,
+                unavailable,
+                memo,
+                takes_differences,
+                follows_managers,
+                has_guards,
+                serves_maps,
+            } => {
+                self.has_guards = has_guards;
+                if serves_maps {
+                    self.reporter.serves_maps();
+                }
                 self.follows_managers = follows_managers;
                 self.takes_differences = takes_differences;
                 if let Some(memo) = memo {
@@ -512,10 +537,7 @@ impl Link {
             Event::Tasks(tasks) => self.set_ready(Readiness::Connected, tasks),
             Event::ProxyCounts(counts) => self.reporter.proxy_counts(counts),
             Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
-            Event::Status(id, status) => match &self.containers {
-                Some(containers) if containers.has(id) => containers.on_status(id, status),
-                _ => self.reporter.status_with_details(id, status.into()),
-            },
+            Event::Status(id, status) => self.on_status(id, status),
             Event::Prepared(id) => {
                 self.prepared.insert(id);
                 self.reporter.ask_permit(id, &self.mailbox.wake);
@@ -524,6 +546,13 @@ impl Link {
             Event::PortErrors(errors) => self.reporter.port_errors(errors),
         }
         Ok(())
+    }
+
+    fn on_status(&self, id: ObjectId, status: Status) {
+        match &self.containers {
+            Some(containers) if containers.has(id) => containers.on_status(id, status),
+            _ => self.reporter.status_with_details(id, status.into()),
+        }
     }
 
     fn next_request(&mut self) -> Option<Request> {
@@ -570,6 +599,9 @@ impl Link {
             let Some((id, order)) = order else { return self.next_permit() };
             self.prepared.remove(&id);
             match order {
+                _ if order.needs_guards() && !self.has_guards => {
+                    self.on_status(id, Status::rejected(OLD_SHIM.to_owned()))
+                }
                 Order::Start(launch) => match ProcessSpec::new(&launch, &self.node) {
                     Ok(spec) => return Some(Request::Start(Box::new(spec))),
                     Err(error) => self.reporter.status_with_details(id, Status::rejected(error.to_string()).into()),
@@ -653,6 +685,7 @@ fn flush(connection: &mut Connection) -> io::Result<()> {
     connection.flush().or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }
 
+const OLD_SHIM: &str = "the node's shim runs an older skep, which knows neither skep.exclusive nor skep.maps";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 const DETACH_TIMEOUT: Duration = Duration::from_secs(1);

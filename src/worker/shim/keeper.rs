@@ -1,7 +1,8 @@
 //! Keeps the exit code of a job across a crash of the shim.
 //!
 //! Only its parent learns how a process has ended, and a job whose success is unknown would run again. So each task of a job has
-//! a *keeper* as the parent of its main process. Other tasks have none, because they are replaced however they end.
+//! a *keeper* as the parent of its main process. An exclusive task has one too, which is its `guard`. Other tasks have none, because they are
+//! replaced however they end.
 //!
 //! ```text
 //! shim -> launcher -> keeper -> the program
@@ -22,6 +23,7 @@ use std::process::{Command, ExitStatus};
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 
+use super::guard::Guard;
 use super::record::{Exit, Record};
 use crate::linux::invocation::HELPER_ARGUMENT;
 use crate::linux::pid_file::{self, Role, Slot};
@@ -67,7 +69,9 @@ pub fn launch() -> io::Result<u8> {
 /// The keeper, in the task's directory. Its standard input leads to the launcher.
 pub fn keep() -> io::Result<()> {
     let mut launcher = UnixStream::from(spawn::take_stdin()?);
-    let started = start().unwrap_or_else(|error| {
+    let is_container = Bundle(Path::new(".")).exists();
+    let mut guard = None;
+    let started = start(&mut guard).unwrap_or_else(|error| {
         // On a full disk only the exit code is left to tell.
         let code = if fs::write(ERROR, error.to_string()).is_ok() { 1 } else { DISK_FULL };
         Start::Failed(ExitStatus::from_raw(i32::from(code) << 8))
@@ -76,12 +80,33 @@ pub fn keep() -> io::Result<()> {
         Start::Running(_) => ExitStatus::default(),
         Start::Failed(status) => status,
     };
+    if !status.success() {
+        write_exit(None, guard.take())?;
+    }
     // A launcher that has ended with the shim needs no report.
     let _ = launcher.write_all(&status.into_raw().to_ne_bytes());
     drop(launcher);
     let Start::Running(main) = started else { return Ok(()) };
-    let exit = serde_json::to_vec(&wait_without_reaping(main)?)?;
-    File::options().write(true).open(EXIT_FILE)?.write_all(&exit)
+    if let Some(guard) = &guard {
+        guard.pin();
+    }
+    let exit = wait_without_reaping(main)?;
+    // The processes of a container end with its first one, and its relay may still have output to copy.
+    if let Some(guard) = guard.as_ref().filter(|_| !is_container) {
+        guard.kill_leftovers();
+    }
+    write_exit(Some(exit), guard)
+}
+
+fn write_exit(seen: Option<Exit>, guard: Option<Guard>) -> io::Result<()> {
+    let exit = if guard.as_ref().is_some_and(Guard::has_expired) { Some(Exit::PermitEnded) } else { seen };
+    if let Some(exit) = exit {
+        File::options().write(true).open(EXIT_FILE)?.write_all(&serde_json::to_vec(&exit)?)?;
+    }
+    if let Some(guard) = guard {
+        guard.end();
+    }
+    Ok(())
 }
 
 /// How the start of a job has ended.
@@ -92,10 +117,16 @@ enum Start {
     Failed(ExitStatus),
 }
 
-fn start() -> io::Result<Start> {
+/// Sets `guard` before it starts an exclusive task.
+fn start(guard: &mut Option<Guard>) -> io::Result<Start> {
     let dir = Path::new(".");
     let failed = "cannot start the job's keeper";
     let argv = become_keeper(dir).context(failed)?;
+    let record = Record::load(dir).context("the task has no record")?;
+    if record.is_guarded {
+        let task = procfs::task_of(procfs::own_pid()).context("the keeper does not know its task")?;
+        *guard = Some(Guard::begin(task, record.cgroup.clone()).context("cannot start the task's guard")?);
+    }
     let pid = if Bundle(dir).exists() {
         let (program, arguments) = argv.split_first().context("the command is empty")?;
         let status = Command::new(program).args(arguments).status().context(failed)?;
@@ -104,7 +135,6 @@ fn start() -> io::Result<Start> {
         }
         Bundle(dir).pid(PID)
     } else {
-        let record = Record::load(dir).context("the task has no record")?;
         let environment = record.environment(dir).context("the task has no environment")?;
         let stdout = io::stdout().as_fd().try_clone_to_owned().context(failed)?;
         let stderr = io::stderr().as_fd().try_clone_to_owned().context(failed)?;

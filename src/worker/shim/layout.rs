@@ -1,5 +1,6 @@
 //! The files of a shim, and what they say about it. The documentation of `shim` lists them.
 
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -61,6 +62,24 @@ impl Layout {
 
     pub fn freezer(&self) -> Freezer {
         Freezer(self.root.join("paused"))
+    }
+
+    /// Has the socket of each exclusive task's guard.
+    pub fn guards(&self) -> PathBuf {
+        self.root.join("guards")
+    }
+
+    pub fn guard(&self, task: ObjectId) -> PathBuf {
+        self.guards().join(task.to_string())
+    }
+
+    pub fn guarded_tasks(&self) -> BTreeSet<ObjectId> {
+        let entries = std::fs::read_dir(self.guards()).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    pub fn maps_inlet(&self) -> PathBuf {
+        self.root.join("maps.socket")
     }
 
     pub fn trash(&self) -> PathBuf {

@@ -20,6 +20,8 @@
 //!                   announced     the jobs that are about to start (`tasks::announced`)
 //!                   paused        what the last backup has frozen, and until when (`linux::freezer`)
 //!                   tasks/ID/     record, environment, pids, a job's exit, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
+//!                   guards/ID     where the guard of an exclusive task takes its permits (`guard`)
+//!                   maps.socket   where the daemon takes the connections of tasks to their maps (`maps_socket`)
 //!                   runtime/      the OCI runtime's state of the built-in containers
 //!                   filters/      the seccomp filters that crun has compiled (`oci::filters`)
 //!                   trash/        files of containers that are being deleted
@@ -57,7 +59,9 @@
 //! | `output` | copies a task's output to its log and the journal |
 //! | `spec` | a task as the shim is told of it |
 //! | `record` | what the shim keeps of a task on disk |
-//! | `keeper` | keeps the exit code of a job across a crash of the shim |
+//! | `guard` | kills an exclusive task when its permit ends |
+//! | `keeper` | the parent of a job or an exclusive task, which outlives the shim |
+//! | `maps_socket` | passes a task's connections for maps to the daemon |
 //! | `calls` | what a container needs of the shim |
 //! | `protocol` | the messages between the daemon and the shim |
 //! | `manager_access` | the credentials and addresses with which the shim reaches a manager |
@@ -86,6 +90,7 @@ mod calls;
 mod client;
 mod containers;
 mod daemon_ports;
+pub(crate) mod guard;
 mod jobs;
 mod journal;
 pub(crate) mod keeper;
@@ -94,6 +99,7 @@ mod liveness;
 mod lock;
 mod logs;
 mod manager_access;
+mod maps_socket;
 mod output;
 mod paths;
 mod pending;
@@ -116,6 +122,7 @@ pub use containers::{assigned_ports, files_of};
 pub use daemon_ports::reclaim as reclaim_ports;
 pub(crate) use journal::JournalFields;
 pub use manager_access::ManagerAccess;
+pub(crate) use maps_socket::MapsInlet;
 pub use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;

@@ -9,6 +9,7 @@ use std::path::Path;
 use super::keeper;
 use super::layout::cannot_write;
 use super::logs::is_log_file;
+use super::maps_socket;
 use super::output::Output;
 use super::pending::Ready;
 use super::protocol::ShimSettings;
@@ -25,12 +26,13 @@ use crate::network::ports::TaskPorts;
 use crate::oci::bundle::ANONYMOUS_VOLUMES;
 use skep_base::sys::time::monotonic;
 use skep_base::types::ObjectId;
+use skep_base::types::map::SOCKET_VARIABLE;
 use skep_base::types::workload::defaults::PROCESS_UIDS;
 
 /// The child that the shim has started for a process task.
 pub enum Child {
     Main(Spawning),
-    /// That of a job, which exits when its keeper has started the main process.
+    /// That of a job or an exclusive task, which exits when its keeper has started the main process.
     Launcher(ProcessId),
 }
 
@@ -43,6 +45,7 @@ pub fn start(
     settings: &ShimSettings,
     ports: &mut TaskPorts,
     loan: &mut Option<Loan>,
+    open_maps: impl FnOnce(&Record) -> io::Result<()>,
 ) -> io::Result<(Child, Option<Output>)> {
     let spec = &ready.spec;
     // The child before could copy the socket that tests a port, or the descriptor that writes a file, and hold it for a
@@ -52,6 +55,7 @@ pub fn start(
     }
     record.directories =
         Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
+    record.directories.maps = spec.has_maps.then(directories::choose_on_tmpfs).transpose()?;
     let former_ports = if ready.reserved_ports.is_empty() { spec.former_ports() } else { &ready.reserved_ports };
     record.port_filter = spec.port_filter.clone();
     record.status.ports = ports.assign(&spec.ports, former_ports, &settings.task_ports, monotonic())?;
@@ -67,7 +71,8 @@ pub fn start(
     record.stop_grace_ms = spec.stop_grace_ms;
     record.rotation = spec.rotation;
     record.journal.clone_from(&spec.journal);
-    record.has_keeper = spec.is_job;
+    record.has_keeper = spec.is_job || spec.is_exclusive;
+    record.is_guarded = spec.is_exclusive;
     let environment = environment(ready, record);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));
     record
@@ -77,12 +82,13 @@ pub fn start(
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 
     record.directories.create(&spec.secrets, &spec.configs, &environment.credentials)?;
+    open_maps(record)?;
     if let Some(volumes_dir) = &record.directories.volumes {
         volumes::attach(&ready.volumes, volumes_dir, &environment.credentials)?;
     }
     let (output, streams) = streams(record, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
-    if !spec.is_job {
+    if !record.has_keeper {
         let (main, lent) = Spawning::begin(&spec.argv, &environment, &record.cgroup, streams, Some(Trace::Slot(slot)))?;
         *loan = lent;
         return Ok((Child::Main(main), output));
@@ -131,6 +137,8 @@ fn environment(Ready { spec, credentials, home, .. }: &Ready, record: &Record) -
         variables.insert("SKEP_CONFIGS_DIR".to_owned(), text(&files.join(CONFIGS)));
     }
     variables.extend(record.directories.volumes.iter().map(|dir| ("SKEP_VOLUMES_DIR".to_owned(), text(dir))));
+    let maps_socket = record.directories.maps.as_ref().map(|dir| text(&dir.join(maps_socket::FILE)));
+    variables.extend(maps_socket.map(|path| (SOCKET_VARIABLE.to_owned(), path)));
     let ports = &record.status.ports;
     variables.extend(ports.first().map(|port| ("PORT".to_owned(), port.published_port.to_string())));
     variables

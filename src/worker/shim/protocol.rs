@@ -94,6 +94,12 @@ pub enum Event {
         /// The shim uses [`ShimSettings::manager_access`].
         #[serde(default)]
         follows_managers: bool,
+        /// The shim gives tasks their guards and their sockets for maps.
+        #[serde(default)]
+        has_guards: bool,
+        /// One of its tasks has a socket for maps.
+        #[serde(default)]
+        serves_maps: bool,
     },
     /// All tasks. Follows `Hello`.
     Tasks(BTreeMap<ObjectId, Status>),

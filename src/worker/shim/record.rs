@@ -53,6 +53,9 @@ pub struct Record {
     /// A keeper is the parent of its main process.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_keeper: bool,
+    /// The task is exclusive, and that keeper is its guard.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_guarded: bool,
     /// Only a process has one.
     pub port_filter: PortFilter,
     pub directories: Directories,
@@ -104,6 +107,8 @@ pub enum StopCause {
     ShimStopped,
     /// The Docker socket that the container has mounted ended with an earlier shim.
     SocketLost,
+    /// The guard of an exclusive task has ended before the task.
+    GuardLost,
 }
 
 /// How a process ended.
@@ -116,6 +121,8 @@ pub enum Exit {
     Unknown,
     /// It ran before the last boot.
     Reboot,
+    /// Its guard has killed it.
+    PermitEnded,
 }
 
 impl Record {
@@ -261,7 +268,7 @@ impl Record {
             (None, Exit::Code(0)) => {
                 return self.set_state(TaskState::Complete, sentences::FINISHED, TaskCause::Finished);
             }
-            (None, _) if was_out_of_memory => sentences::out_of_memory(exit.code()),
+            (None, _) if was_out_of_memory && exit != Exit::PermitEnded => sentences::out_of_memory(exit.code()),
             (None, _) => exit.error(),
         };
         self.set_state(TaskState::Failed, "failed", error);
@@ -274,6 +281,7 @@ impl StopCause {
         match self {
             Self::Requested => None,
             Self::SocketLost => Some("its Docker socket was lost when the node's shim ended".into()),
+            Self::GuardLost => Some(TaskCause::PermitEnded.with_error("killed because its guard process had ended")),
             Self::Unhealthy(output) => Some(sentences::unhealthy(output)),
             Self::ShimStopped => Some(sentences::ended_with_shim()),
         }
@@ -293,6 +301,7 @@ impl Exit {
         match self {
             Self::Code(code) => code,
             Self::Signal(signal) => 128 + signal,
+            Self::PermitEnded => 128 + libc::SIGKILL,
             Self::Unknown | Self::Reboot => -1,
         }
     }
@@ -303,6 +312,9 @@ impl Exit {
             Self::Signal(signal) => format!("killed by {} (exit code {})", signal_name(signal), self.code()).into(),
             Self::Unknown => sentences::ended_without_shim(),
             Self::Reboot => sentences::ended_by_reboot(),
+            Self::PermitEnded => {
+                TaskCause::PermitEnded.with_error("killed because its node could not renew its permit (skep.exclusive)")
+            }
         }
     }
 }

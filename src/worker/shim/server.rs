@@ -234,7 +234,8 @@ impl Server {
         let budget = Budget::current();
         let descriptors = budget.descriptors.clone();
         let registry = poll.registry().try_clone()?;
-        let mut supervisor = Supervisor::recover(layout.clone(), registry, descriptors.clone(), networks.departures())?;
+        let mut supervisor =
+            Supervisor::recover(layout.clone(), registry, descriptors.clone(), networks.departures(), inherited)?;
         let containers = Containers::recover(layout.clone(), supervisor.ports())?;
         let mut server = Self {
             proxy: Proxy::new(layout.ingress_ports(), budget, wake.clone()),
@@ -544,6 +545,8 @@ impl Server {
             memo,
             takes_differences: true,
             follows_managers: true,
+            has_guards: true,
+            serves_maps: self.supervisor.serves_maps(),
         });
         self.supervisor.forget_pending();
         connection.queue(&Event::Tasks(self.supervisor.take_all()));

@@ -60,6 +60,12 @@ pub struct ProcessSpec {
     /// It is the task of a job, and gets a keeper.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    /// Its keeper is also its guard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_exclusive: bool,
+    /// It gets a socket for maps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_maps: bool,
     pub ports: Vec<PortConfig>,
     #[serde(default)]
     pub port_filter: PortFilter,
@@ -108,6 +114,12 @@ pub struct ContainerSpec {
     /// It is the task of a job, and gets a keeper.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    /// Its keeper is also its guard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_exclusive: bool,
+    /// It gets a socket for maps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_maps: bool,
     /// For its status. `None` from a daemon of 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notes: Option<Notes>,
@@ -170,6 +182,8 @@ impl ProcessSpec {
             health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
             keeps_unhealthy: KEEPS_UNHEALTHY.of(labels),
             is_job: task.job_iteration.is_some(),
+            is_exclusive: task.is_exclusive(),
+            has_maps: task.has_maps(),
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
             port_filter: PortFilter {
                 has_all: FILTERS_TASK_PORTS.of(labels),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use mio::{Registry, Token};
@@ -69,7 +69,13 @@ struct Entry {
 
 impl Supervisor {
     /// Takes over the tasks that have a record.
-    pub fn recover(layout: Layout, registry: Registry, descriptors: Pool, departures: Departures) -> io::Result<Self> {
+    pub fn recover(
+        layout: Layout,
+        registry: Registry,
+        descriptors: Pool,
+        departures: Departures,
+        inherited: &mut Vec<OwnedFd>,
+    ) -> io::Result<Self> {
         let ids = layout.task_ids()?;
         probe::kill_leftovers(ids.iter().map(|id| layout.task(*id)));
         let trash = std::fs::read_dir(layout.trash()).into_iter().flatten().flatten();
@@ -107,7 +113,12 @@ impl Supervisor {
             report_at: None,
         };
         for id in ids {
-            supervisor.insert(id, |token, context| Task::recover(id, token, context));
+            supervisor.insert(id, |token, context| Task::recover(id, token, context, inherited));
+        }
+        // A power cut may have left the socket of a guard, and not the record of its task.
+        let layout = &supervisor.context.layout;
+        for id in &layout.guarded_tasks() - &supervisor.live {
+            let _ = std::fs::remove_file(layout.guard(id));
         }
         supervisor.reap();
         Ok(supervisor)
@@ -260,6 +271,10 @@ impl Supervisor {
     pub fn take_process_ports(&mut self) -> Option<BTreeSet<ProcessPort>> {
         self.process_ports.release_forgotten(&self.pending, &mut self.context.ports);
         self.process_ports.take_changed()
+    }
+
+    pub fn serves_maps(&self) -> bool {
+        self.tasks.values().any(|entry| entry.task.has_maps())
     }
 
     pub fn is_idle(&self) -> bool {

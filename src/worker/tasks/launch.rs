@@ -7,10 +7,11 @@ use std::sync::Arc;
 use crate::executor::{Launch, TaskFile};
 use skep_base::sys::error::Context as _;
 use skep_base::template::{Context, NodeFields};
-use skep_base::types::ObjectId;
 use skep_base::types::labels::SECRET_ARCHIVES;
 use skep_base::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
+use skep_base::types::workload::exclusive::FENCE_VARIABLE;
 use skep_base::types::workload::{archive, docker_socket};
+use skep_base::types::{ObjectId, Revision};
 
 /// A secret or config that the node holds.
 #[derive(Clone, Debug)]
@@ -49,6 +50,13 @@ pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<Object
         }
     }
     Ok(Launch { task, secrets, configs, restart: None })
+}
+
+/// Tells an exclusive task its fence. The entry comes last, so that it overrides one of the spec.
+pub(super) fn set_fence(launch: &mut Launch, fence: Option<Revision>) {
+    if let (Runtime::Container(spec), Some(fence)) = (&mut launch.task.spec.runtime, fence) {
+        spec.env.push(format!("{FENCE_VARIABLE}={fence}"));
+    }
 }
 
 /// Replaces the parts of each archive by one file. The shim refuses an archive that lacks a part.

@@ -5,7 +5,7 @@
 //!
 //! What the rest of the program may rely on:
 //!
-//! - No task is stopped for lack of news. Only a complete set of assignments, the node's removal or its `shutdown` stops one.
+//! - No task but an exclusive one is stopped for lack of news. Only a complete set of assignments, the node's removal or its `shutdown` stops one.
 //! - A task that the store shows as starting or later, and that its executor has no record of, is reported failed and is never
 //!   started again.
 //! - A task is given to its executor only after the managers have confirmed the assignments, and while the node cannot be declared
@@ -15,6 +15,7 @@
 //! - Without a leader, a task that crashes is restarted in place, unless its end has been sent; see `machine::restarts`.
 //! - So is a task that was waiting for its restart on this node, which needs no lease either; see `machine::first_starts`.
 //! - A node that boots alone resumes such tasks after a boot too, in the order of their dependencies; see `machine::boot`.
+//! - An exclusive task starts only with a permit, and is never restarted or resumed without a leader; see `permits`.
 //! - A status is repeated until the assignments show it.
 //! - An ended task that the swarm has removed keeps its log until its followers have read it; see `followers`.
 //! - Secrets are in memory only, and only while their tasks may be started or restarted. The `records` for this node are in
@@ -36,8 +37,10 @@ mod launch;
 mod lease;
 mod local_api;
 mod machine;
+mod maps;
 mod meters;
 mod overlay_view;
+mod permits;
 mod pulls;
 pub mod reach;
 mod records;
@@ -58,5 +61,6 @@ pub use lease::LeaseRequest;
 pub use machine::PullKey;
 pub use machine::{BootMemo, Effect, Machine};
 pub use meters::METRIC_PREFIXES;
+pub use permits::{Renewal, Renewer};
 pub use run::{Connector, StartTasks, TaskManager, TaskOptions};
 pub use streams::StreamOptions;

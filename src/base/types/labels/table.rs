@@ -10,7 +10,6 @@ use super::schedule::{self, Schedule};
 use super::{Label, OnChange, Reader, duration};
 use crate::types::api::OLDEST_LEVEL;
 use crate::types::duration::any_duration;
-use crate::types::size;
 use crate::types::workload::backup::database::Database;
 use crate::types::workload::backup::labels::Choice;
 use crate::types::workload::backup::{self, Retention};
@@ -19,7 +18,8 @@ use crate::types::workload::devices::{self, Device, PortAddress};
 use crate::types::workload::host_ports::{self, Port};
 use crate::types::workload::https::{mounted, route};
 use crate::types::workload::outside::CONFINEMENT_LEVEL;
-use crate::types::workload::{docker_socket, volumes};
+use crate::types::workload::{docker_socket, exclusive, volumes};
+use crate::types::{map, size};
 
 /// Declares a constant for each row, and lists them, so that no row can be left out.
 ///
@@ -97,6 +97,34 @@ table! {
         help: "When a node is down, skep waits this long for it to return before it replaces the service's tasks on that node.",
         set_by: None,
         page: Some("reference/services.md#nodes"),
+    };
+
+    EXCLUSIVE: Option<u64> = Label {
+        key: "skep.exclusive",
+        reader: Reader::new(|text| permit_ms(text).map(Some), || None),
+        level: exclusive::LEVEL,
+        node: Some((exclusive::LEVEL, "skep.exclusive")),
+        on_change: OnChange::Replaces,
+        syntax: "DURATION",
+        example: "10s",
+        default: "a task on a lost node may run beside its successor",
+        help: "A task never runs beside its successor. It is killed when its node has not reached a majority of the managers for this long.",
+        set_by: None,
+        page: Some("reference/services.md#exclusive-tasks"),
+    };
+
+    MAPS: BTreeMap<String, map::Access> = Label {
+        key: "skep.maps",
+        reader: Reader::new(map::Access::parse_list, BTreeMap::new),
+        level: exclusive::LEVEL,
+        node: Some((exclusive::LEVEL, "skep.maps")),
+        on_change: OnChange::Replaces,
+        syntax: "NAME[:ro],...",
+        example: "doors,badges:ro",
+        default: "no maps",
+        help: "The tasks read and write these maps over HTTP, through the socket whose path is in `SKEP_MAPS`.",
+        set_by: None,
+        page: Some("reference/services.md#the-socket-for-maps"),
     };
 
     UPDATE_DEADLINE: u64 = Label {
@@ -732,6 +760,12 @@ fn dependencies(text: &str) -> Result<BTreeMap<String, bool>, String> {
 
 fn deadline_ms(text: &str) -> Result<u64, String> {
     Some(duration::label_ms(text)?).filter(|ms| *ms > 0).ok_or_else(|| "it must be above 0".into())
+}
+
+fn permit_ms(text: &str) -> Result<u64, String> {
+    let duration = any_duration(text).and_then(|duration| u64::try_from(duration.as_millis()).ok());
+    let duration_ms = duration.filter(|ms| (1..=exclusive::LONGEST_DURATION_MS).contains(ms));
+    duration_ms.ok_or_else(|| "it must be a duration of at most 1h, such as 10s".into())
 }
 
 fn drain_ms(text: &str) -> Result<u64, String> {

@@ -55,6 +55,8 @@ pub enum TaskCause {
     ContainerStopped,
     /// It has crashed, and its node is restarting it in place. It counts as running, and does not serve yet.
     Restarting,
+    /// It is exclusive, and was killed because its permit or its guard has ended.
+    PermitEnded,
     /// A cause that only a newer release knows.
     #[serde(other)]
     Unknown,

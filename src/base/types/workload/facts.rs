@@ -57,6 +57,9 @@ pub struct NodeFacts {
     /// The id of the unlock key that seals the key file on the node's disk. Only a manager of level 10 or later states it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlock_key_id: Option<u64>,
+    /// The executors whose tasks are children of the shim. Only those can be exclusive, or have a socket for maps.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub shim_executors: BTreeSet<String>,
 
     // The facts of 0.3.0. `NodeDescription` also has a method that reads each one alone, for loops over nodes or tasks.
     /// Of the node's build. Releases below level 3 do not state it.
@@ -175,6 +178,12 @@ impl NodeDescription {
     #[doc(hidden)]
     pub fn lacks_init(&self) -> bool {
         self.json_facts().lacks_init
+    }
+
+    /// Returns whether [`NodeFacts::shim_executors`] has this one.
+    #[doc(hidden)]
+    pub fn runs_in_shim(&self, executor: &str) -> bool {
+        self.json_facts().shim_executors.contains(executor)
     }
 
     /// Returns [`NodeFacts::platforms`] alone.

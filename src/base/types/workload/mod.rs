@@ -25,6 +25,7 @@ pub mod devices;
 pub mod difference;
 pub mod disk;
 pub mod docker_socket;
+pub mod exclusive;
 mod extensible;
 pub mod facts;
 pub mod failover;

@@ -129,7 +129,9 @@ impl Task {
     /// Whether the task's node ended it, and not its own program.
     #[doc(hidden)]
     pub fn was_lost_with_node(&self) -> bool {
-        self.is(TaskState::Failed, TaskCause::Reboot) || self.was_stopped_for_shutdown()
+        self.is(TaskState::Failed, TaskCause::Reboot)
+            || self.is(TaskState::Failed, TaskCause::PermitEnded)
+            || self.was_stopped_for_shutdown()
     }
 
     #[doc(hidden)]

@@ -359,6 +359,21 @@ pub enum NodeCall {
     /// Tells the node of a control socket, in either role, that its tasks must not resume after a boot. It then announces its
     /// shutdown.
     StopBootingAlone,
+    /// Reads a map for a task of this node. Unless it is `stale`, it follows a linearizable read.
+    ReadMap { task: ObjectId, map: String, stale: bool, what: MapRead },
+    /// Asks for a revision after which a task's next write comes.
+    Revision,
+}
+
+/// What a task reads of a map.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum MapRead {
+    /// Answered with [`WorkloadAnswer::MapEntry`].
+    Entry { key: String },
+    /// Answered with [`WorkloadAnswer::MapListing`].
+    Listing { prefix: String },
+    /// Opens the stream of a watch.
+    Watch { from: Option<(Lineage, Revision)> },
 }
 
 /// How far a node is with stopping its tasks for a shutdown.
@@ -403,6 +418,15 @@ pub enum NodeReport {
         change: ChangeId,
         instance: Option<super::instance::Instance>,
         defect: crate::types::founding::LogDefect,
+    },
+    /// Renews the permits of these exclusive tasks. The answer is a list of [`Permit`](super::exclusive::Permit).
+    Permits(Vec<ObjectId>),
+    /// Writes a map for a task of this node. It is retried and answered as a [`WorkloadWriteRequest`] is.
+    WriteMap {
+        task: ObjectId,
+        change: ChangeId,
+        after: Revision,
+        write: map::MapWrite,
     },
 }
 

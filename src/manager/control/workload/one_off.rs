@@ -4,10 +4,11 @@ use super::super::refusal;
 use super::super::write::{Reject, resolve};
 use super::guarded;
 use crate::backup::standby;
-use crate::guard;
 use crate::orchestrator::one_off;
+use crate::{exclusive, guard};
 use skep_base::codec::envelope;
-use skep_base::types::object::{Service, Task, TaskState};
+use skep_base::types::labels::STOPPED;
+use skep_base::types::object::{Service, ServiceMode, Task, TaskState};
 use skep_base::types::workload::harm::ServiceWrite;
 use skep_base::types::workload::one_off::{Overrides, STANDS_IN_INDEX, Step};
 use skep_base::types::{Code, Kind, NodeId, ObjectId, Operation, Status};
@@ -27,10 +28,10 @@ pub(super) fn write(
         task.ok_or_else(|| Reject::Precondition(refusal::not_found(Kind::Task, &id.to_string())))
     };
     Ok(vec![match step {
-        Step::Create(overrides) => Operation::Create(create(state, service, overrides, new_id, now_ms)?.into()),
+        Step::Create(overrides) => return admit(state, service, create(state, service, overrides, new_id, now_ms)?),
         Step::CreateDetached(overrides) => {
             let task = create(state, service, overrides, new_id, now_ms)?;
-            Operation::Create(one_off::detached(state, task, service, overrides).into())
+            return admit(state, service, one_off::detached(state, task, service, overrides));
         }
         Step::Renew(id) => one_off::renew(own(id)?),
         Step::Remove(id) => match own(id)? {
@@ -41,6 +42,28 @@ pub(super) fn write(
             task => Operation::Update(Task { desired_state: TaskState::Remove, ..task.clone() }.into()),
         },
     }])
+}
+
+/// Returns the operations that store a new task. That of an exclusive service holds the first slot while it runs.
+fn admit(state: &State, service: &Service, task: Task) -> Result<Vec<Operation>, Reject> {
+    let name = &service.spec.annotations.name;
+    let refuse = |why: String, hint: String| {
+        Err(Reject::Precondition(Status::new(Code::FailedPrecondition, why).with_hint(hint)))
+    };
+    if task.is_exclusive() {
+        let is_idle = STOPPED.of(&service.spec.annotations.labels)
+            || service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+        if !is_idle {
+            let hint = format!("run the command in its task with `skep exec {name}`, or stop the service first");
+            return refuse(format!("{name} is exclusive, so no second task may run beside its own"), hint);
+        }
+        if let Some(wait) = exclusive::wait_of(state, &task) {
+            return refuse(format!("a new task of {name} {}", wait.describe(state)), "try again then".to_owned());
+        }
+    }
+    let mut operations = exclusive::admit(state, &task);
+    operations.push(Operation::Create(task.into()));
+    Ok(operations)
 }
 
 fn create(state: &State, service: &Service, overrides: &Overrides, id: ObjectId, now_ms: u64) -> Result<Task, Reject> {

@@ -26,13 +26,38 @@ use skep_base::types::workload::volumes::{Claim, STACK_LABEL};
 use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use skep_base::types::workload::{MAX_DESIRED_TASKS, pushed};
 use skep_base::types::{
-    Change, ChangeId, Code, Kind, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp, record,
+    Change, ChangeId, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
+    record,
 };
 use skep_consensus::store::State;
 use skep_transport::net::requests::Step;
 
 /// Decides one attempt of a write.
 pub fn decide<W>(state: &State, request: &WorkloadWriteRequest, by: Principal, attempt: u32, now_ms: u64) -> Step<W> {
+    decide_with(state, request, attempt, now_ms, || operations(state, request, by, now_ms))
+}
+
+/// Decides one attempt of a write to a map, which `node` makes for its `task`.
+pub fn decide_for_task<W>(
+    state: &State,
+    request: &WorkloadWriteRequest,
+    (node, task): (NodeId, ObjectId),
+    attempt: u32,
+    now_ms: u64,
+) -> Step<W> {
+    decide_with(state, request, attempt, now_ms, || match &request.write {
+        WorkloadWrite::Map(write) => super::task_maps::write(state, node, task, write),
+        _ => Err(Reject::Invalid(Status::new(Code::PermissionDenied, "a task writes only maps"))),
+    })
+}
+
+fn decide_with<W>(
+    state: &State,
+    request: &WorkloadWriteRequest,
+    attempt: u32,
+    now_ms: u64,
+    operations: impl FnOnce() -> Result<Vec<Operation>, Reject>,
+) -> Step<W> {
     let id = attempt_id(request.change, attempt);
     if let Some(outcome) = state.remembered(id) {
         return ended(state, request, None, &outcome);
@@ -44,7 +69,7 @@ pub fn decide<W>(state: &State, request: &WorkloadWriteRequest, by: Principal, a
         let status = Status::new(Code::Unavailable, "this manager has not received the swarm's data yet");
         return Step::RefuseIfConfirmed(status.with_hint("`skep status` shows how far it is"));
     }
-    match operations(state, request, by, now_ms) {
+    match operations() {
         Ok(own) => {
             let mut operations = revisions::note_write(state, &request.write);
             operations.extend(own);
@@ -358,6 +383,7 @@ fn checked_spec(
     }
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
+    super::exclusive::check(state, &spec).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
     super::devices::check_swarm(state, &spec).map_err(Reject::Precondition)?;
     if let Runtime::Container(container) = &mut spec.task.runtime {

@@ -27,6 +27,7 @@ pub(super) enum Failure {
     OutOfMemory,
     Reboot,
     Unobserved,
+    PermitEnded,
 }
 
 /// Tasks killed for memory in the present interval. The first of each service is named, and the others are counted.
@@ -137,6 +138,7 @@ impl Failure {
                 Some(TaskCause::OutOfMemory) => Self::OutOfMemory,
                 Some(TaskCause::Reboot) => Self::Reboot,
                 Some(TaskCause::Unobserved) => Self::Unobserved,
+                Some(TaskCause::PermitEnded) => Self::PermitEnded,
                 _ => Self::Exited,
             }),
             _ => None,
@@ -156,6 +158,7 @@ impl Failure {
             Self::OutOfMemory => "was killed for memory",
             Self::Reboot => "was lost when its machine or its shim restarted",
             Self::Unobserved => "ended while its node did not watch",
+            Self::PermitEnded => "was killed because its permit ended",
         }
         .to_owned()
     }
@@ -168,6 +171,7 @@ impl Failure {
             Self::OutOfMemory => "out of memory",
             Self::Reboot => "reboot",
             Self::Unobserved => "unobserved",
+            Self::PermitEnded => "permit ended",
         }
     }
 }

@@ -95,6 +95,7 @@ const FREE: &[&Label] = &[
     &DNS_SELF,
     &DNS_UNREADY,
     &DRAIN,
+    &EXCLUSIVE,
     &FILES_OWNER,
     // These three can only restrict. The manager replaces a uid that a spec names.
     &FILTERS_TASK_PORTS,
@@ -158,6 +159,8 @@ mod tests {
         &DISPOSABLE_VOLUMES,
         &DOCKER_SOCKET,
         &FIREWALL,
+        // Maps belong to no stack.
+        &MAPS,
         &PORT_ADDRESSES,
         &PRIVILEGED,
         &ROUTE,

@@ -31,6 +31,9 @@ impl Ruled for NodeReport {
             Self::Statuses(_) | Self::Duplicate | Self::Record { .. } | Self::Unattended { .. } => {
                 as_node("reports", Subject::routine(Kind::Node))
             }
+            Self::Permits(_) => as_node("renews permits", Subject::routine(Kind::Node)),
+            // Like an embedding program, a task may write thousands of times a second.
+            Self::WriteMap { .. } => as_node("writes to a map", Subject::routine(Kind::Node)),
             Self::RolledBack { .. } | Self::Mend { .. } => polled("gives up", "its role as a manager"),
             Self::Leave { .. } => does(Node, "leaves", "the swarm", Kind::Node),
             Self::Attachment(request) => {
@@ -52,11 +55,13 @@ impl Ruled for NodeCall {
             Self::Assignments | Self::AssignmentsOf(_) | Self::Routing(_) => {
                 as_node("reads assignments", Subject::of(Kind::Node))
             }
+            Self::ReadMap { .. } => as_node("reads a map", Subject::routine(Kind::Node)),
             Self::Shutdown { begins: true } => polled("stops", "this node's tasks"),
             Self::StopBootingAlone => polled("drops", "this node's boot memo"),
             Self::Shutdown { begins: false }
             | Self::LiveVolumes
             | Self::Heartbeat
+            | Self::Revision
             | Self::Logs { .. }
             | Self::Confirm { .. }
             | Self::Usage { .. } => Rule::needs(Node),

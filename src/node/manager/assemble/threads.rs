@@ -39,6 +39,7 @@ use skep_manager::dispatcher::attendance::VouchSchedule;
 use skep_manager::dispatcher::presence::{MonotonicPresence, Presence, SessionTable};
 use skep_manager::dispatcher::silence::SilenceWatch;
 use skep_manager::dispatcher::status::StatusInbox;
+use skep_manager::exclusive::Renewals;
 use skep_manager::level::{LevelRaiser, PeerLevels};
 use skep_manager::notify::Peers;
 use skep_manager::roles::Roles;
@@ -162,6 +163,7 @@ impl Starter<'_> {
         let attendance = &leader.attendance;
 
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
+        let renewals = Renewals::default();
         let surveys = Surveys::default();
         let backups = Link::default();
         let outages = Peers::default();
@@ -170,6 +172,7 @@ impl Starter<'_> {
             absences: attendance.absences(),
             own_view: own_view.clone(),
             statuses: statuses.clone(),
+            renewals: renewals.clone(),
             surveys: surveys.clone(),
             backups: backups.clone(),
             outages: outages.clone(),
@@ -185,6 +188,7 @@ impl Starter<'_> {
             queries::spawn(store.clone(), own_view.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
         let mut workloads =
             Workloads::new(leader.levels.clone(), statuses, controllers.clone(), self.context.tasks.clone());
+        workloads.renewals = renewals;
         if self.context.sockets.http.is_some() {
             workloads.monitor = Monitor::start(store.clone(), own_view).map_err(internal)?;
         }

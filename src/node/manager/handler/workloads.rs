@@ -6,7 +6,8 @@ use crate::manager::queries::Question;
 use crate::manager::workloads::decode;
 use crate::manager::{queries, streams};
 use skep_base::types::access::Principal;
-use skep_base::types::workload::wire::{NodeCall, WorkloadQuery};
+use skep_base::types::map::ListRequest;
+use skep_base::types::workload::wire::{MapRead, NodeCall, WorkloadQuery, WorkloadRead};
 use skep_manager::control::scope;
 use skep_manager::logbroker::{self, LogRead};
 
@@ -19,11 +20,19 @@ impl NodeHandler {
         let deadline = request.deadline;
         let by = member.requests.service_mut().take_principal(request);
         let effect = match (request.call, request.caller.node_id()) {
-            (Call::Session, Some(from)) => {
-                out.answer(stream, Bytes::new());
-                let Ok(NodeCall::Logs { request, result }) = decode(request) else { return };
-                self.logs.node_answered(from, request, result)
-            }
+            (Call::Session, Some(from)) => match decode(request) {
+                // The task may read this map, or the request would have been refused.
+                Ok(NodeCall::ReadMap { map, what: MapRead::Listing { prefix }, .. }) => {
+                    let keys = ListRequest::Keys { map, prefix, longest_value: u32::MAX };
+                    let what = Question::Read(WorkloadRead::MapListing(keys));
+                    member.ask_queries(queries::Query { stream, by, what, deadline })
+                }
+                call => {
+                    out.answer(stream, Bytes::new());
+                    let Ok(NodeCall::Logs { request, result }) = call else { return };
+                    self.logs.node_answered(from, request, result)
+                }
+            },
             _ => match decode(request) {
                 Ok(WorkloadQuery::Read { what, .. }) => {
                     member.ask_queries(queries::Query { stream, by, what: Question::Read(what), deadline })

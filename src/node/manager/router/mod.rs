@@ -186,7 +186,7 @@ impl Responder for Router {
                 if matches!(decided, Ok(Step::Elsewhere)) {
                     self.elsewhere.insert(request.stream, by);
                 }
-                decided.map_or_else(Step::Refuse, |decided| step(decided, Feed::Assignments))
+                decided.unwrap_or_else(Step::Refuse)
             }
             Call::Report | Call::Issue if self.must_wait(request) => Step::Elsewhere,
             Call::GetRoot | Call::Issue | Call::CertificateStatus => self.certificate(request, attempt, confirmed),
@@ -238,6 +238,10 @@ impl Responder for Router {
             Feed::Control(feed) => feed.holds(),
             Feed::Session(_) | Feed::Assignments(_) => false,
         }
+    }
+
+    fn is_watch(&self, stream: &Feed) -> bool {
+        matches!(stream, Feed::Control(_))
     }
 
     fn can_wait(&self, stream: &Feed) -> bool {

@@ -3,7 +3,8 @@
 
 use super::*;
 use skep_base::types::api::FORGOTTEN;
-use skep_base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
+use skep_base::types::map::{self, MapWrite};
+use skep_base::types::workload::wire::{NodeReport, WorkloadWrite, WorkloadWriteRequest};
 
 impl<S: Responder> Requests<S> {
     pub(super) fn on_timer(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
@@ -89,10 +90,7 @@ impl<S: Responder> Requests<S> {
             if pending.in_doubt && status.is_forgotten_write() {
                 status.message = format!("an answer was lost, and {FORGOTTEN}");
             }
-            if pending.in_doubt
-                && pending.incoming.call == Call::Write
-                && may_overtake_refusal(&pending.incoming.body, &status)
-            {
+            if pending.in_doubt && may_overtake_refusal(pending.incoming.call, &pending.incoming.body, &status) {
                 status = unknown(&pending.incoming, &status);
             }
             effects.push(Effect::Refuse { stream: pending.incoming.stream, status });
@@ -156,11 +154,25 @@ pub(super) fn overloaded(what: &str) -> Status {
 }
 
 /// Whether `body` is a write to a map, of which an earlier attempt may still take effect after this refusal.
-pub fn may_overtake_refusal(body: &[u8], status: &Status) -> bool {
-    match envelope::decode_v2(body) {
-        Ok(WorkloadWriteRequest { write: WorkloadWrite::Map(write), .. }) => write.may_overtake_refusal(status.code),
-        _ => false,
+pub fn may_overtake_refusal(call: Call, body: &[u8], status: &Status) -> bool {
+    // The write of a task that has just ended may still be in the log.
+    let is_about_task = call == Call::Report && matches!(status.code, map::REVOKED | Code::PermissionDenied);
+    map_write(call, body).is_some_and(|write| is_about_task || write.may_overtake_refusal(status.code))
+}
+
+/// Returns the write to a map that a client or a task's node makes with this call, if it is one.
+pub(super) fn map_write(call: Call, body: &[u8]) -> Option<MapWrite> {
+    if call == Call::Write
+        && let Ok(WorkloadWriteRequest { write: WorkloadWrite::Map(write), .. }) = envelope::decode_v2(body)
+    {
+        return Some(write);
     }
+    if call == Call::Report
+        && let Ok(NodeReport::WriteMap { write, .. }) = envelope::decode_v2(body)
+    {
+        return Some(write);
+    }
+    None
 }
 
 const UNREACHABLE: &str = "the managers cannot reach the new manager at";

@@ -63,6 +63,12 @@ pub trait Responder: Send {
     /// Whether the stream has buffered the changes that it needs, so that a later pull loses nothing.
     fn can_wait(&self, stream: &Self::Stream) -> bool;
 
+    /// Whether the stream follows the store's changes. It is then no session, whichever call has opened it.
+    fn is_watch(&self, stream: &Self::Stream) -> bool {
+        let _ = stream;
+        false
+    }
+
     /// Whether the stream pins memory, such as an old state of the store, until it advances.
     fn holds(&self, stream: &Self::Stream) -> bool;
 

@@ -2,6 +2,7 @@
 //!
 //! A retry begins a new pass. The request remembers whether an earlier pass may have taken effect.
 
+use super::end::map_write;
 use super::*;
 
 /// The most open sessions of one node. The limit allows for stale ones: a session whose connection broke silently stays
@@ -124,10 +125,12 @@ impl<S: Responder> Requests<S> {
                 let stream = pending.incoming.stream;
                 // Sessions are long-lived, so they have their own limit and cannot crowd out watches, lists and
                 // backups.
-                let is_session = pending.incoming.call == Call::Session;
+                let is_of_node = pending.incoming.call == Call::Session;
+                let is_session = is_of_node && !self.service.is_watch(&source);
                 let session_of = if is_session { pending.incoming.caller.node_id() } else { None };
                 let sessions = self.streams.sessions();
-                let most = self.limits.streams / if matches!(pending.by, Principal::User(_)) { 2 } else { 1 };
+                let most =
+                    self.limits.streams / if is_of_node || matches!(pending.by, Principal::User(_)) { 2 } else { 1 };
                 let refusal = match session_of {
                     Some(node) if self.streams.sessions_of(node) >= SESSIONS_PER_NODE => {
                         Some(overloaded("sessions of this node are open"))
@@ -172,10 +175,12 @@ impl<S: Responder> Requests<S> {
 
     fn propose(&mut self, key: Key, change: Change, effects: &mut Vec<Effect>) {
         let object = change.written();
-        // Only `Write` calls take the object's update lock. A node's request changes its own object, which is
-        // uncontended, and deciding it twice would count twice against the node's rate limit.
-        let is_write = self.requests.get(&key).is_some_and(|pending| pending.incoming.call == Call::Write);
-        let lock = if is_write { object_queue::changed(&change) } else { None };
+        // Only writes take the object's update lock. A node's other requests change its own object, which is
+        // uncontended, and deciding one twice would count twice against the node's rate limit.
+        let is_write =
+            |request: &Incoming| request.call == Call::Write || map_write(request.call, &request.body).is_some();
+        let lock = object_queue::changed(&change)
+            .filter(|_| self.requests.get(&key).is_some_and(|pending| is_write(&pending.incoming)));
         let bytes = self.commands.encode(&Command::Change(change));
         if bytes > MAX_CHANGE_BYTES {
             let message = format!("the change takes {bytes} bytes; the limit is {MAX_CHANGE_BYTES}");

@@ -20,9 +20,11 @@ use crate::shim::layout::Layout;
 use crate::target::TwinRecord;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::thread;
+use skep_base::types::map::SOCKET_VARIABLE;
 use skep_base::types::object::{BindOptions, Mount, MountKind, Privileges, VolumeOptions};
 use skep_base::types::workload::details::Notes;
 use skep_base::types::workload::devices::HostAccess;
+use skep_base::types::workload::exclusive::FENCE_VARIABLE;
 
 pub fn start(setting: &Setting<'_>) -> io::Result<Box<dyn Twin>> {
     let dir = &setting.scratch.dir;
@@ -34,6 +36,7 @@ pub fn start(setting: &Setting<'_>) -> io::Result<Box<dyn Twin>> {
         task: setting.scratch.id,
         description: description(setting, original.description.clone())?,
         api_socket: None,
+        maps_dir: None,
         network: NetworkPlan { namespace: Some(PathBuf::new()), hosts, ..NetworkPlan::default() },
         ..original
     };
@@ -92,7 +95,7 @@ fn description(setting: &Setting<'_>, original: Description) -> io::Result<Descr
         entrypoint: original.entrypoint,
         args: original.args,
         hostname: original.hostname,
-        env: original.env,
+        env: original.env.into_iter().filter(|entry| !is_of_original(entry)).collect(),
         dir: original.dir,
         user: original.user,
         groups: original.groups,
@@ -110,6 +113,11 @@ fn description(setting: &Setting<'_>, original: Description) -> io::Result<Descr
         oom_score_adj: OOM_SCORE,
         ..Description::default()
     })
+}
+
+/// A twin has no permit and no socket for maps, and must not act under the task's fence.
+fn is_of_original(entry: &str) -> bool {
+    entry.split_once('=').is_some_and(|(name, _)| [FENCE_VARIABLE, SOCKET_VARIABLE].contains(&name))
 }
 
 /// Returns the twin's mounts, and creates its new volumes.

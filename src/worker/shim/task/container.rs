@@ -10,23 +10,24 @@ use std::time::Duration;
 
 use mio::Token;
 
-use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors};
+use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors, listen_for_maps};
 use crate::executor::health::HealthCheck;
 use crate::linux::cgroup::Cgroup;
 use crate::linux::pid_file::{self, Role, Slot};
 use crate::linux::procfs::{self, ProcessId};
 use crate::linux::{budget, directories, spawn};
 use crate::network::connections::ConnectionScanner;
-use crate::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
+use crate::oci::bundle::{Bundle, MAPS_DIR, PID, PROBE, Plan, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
 use crate::oci::filters;
 use crate::oci::job::DISK_FULL;
 use crate::shim::layout::cannot_write;
 use crate::shim::output::Output;
 use crate::shim::record::{ContainerRecord, Exit, StopCause};
 use crate::shim::spec::ContainerSpec;
-use crate::shim::{keeper, logs, prepare};
+use crate::shim::{keeper, logs, maps_socket, prepare};
 use skep_base::sys::error::describe;
 use skep_base::sys::time::{Instant, monotonic};
+use skep_base::types::map::SOCKET_VARIABLE;
 use skep_base::types::object::TaskState;
 use skep_base::types::workload::LogPosition;
 use skep_base::types::workload::details::TaskCause;
@@ -38,7 +39,7 @@ impl Task {
         let mut task = Self::new(spec.plan.task, token, context);
         task.claim =
             context.descriptors.claim(descriptors(spec.rotation.is_some(), false, spec.plan.health_check.is_some()));
-        match task.start_launcher(spec) {
+        match task.start_launcher(spec, context) {
             Ok(launcher) => {
                 context.children.insert(launcher.pid, task.id);
                 task.phase = Phase::Launching { launcher, kill_at: monotonic() + LAUNCH_TIMEOUT };
@@ -49,9 +50,15 @@ impl Task {
         task
     }
 
-    fn start_launcher(&mut self, spec: &ContainerSpec) -> io::Result<ProcessId> {
-        let plan = &spec.plan;
+    fn start_launcher(&mut self, spec: &ContainerSpec, context: &Context) -> io::Result<ProcessId> {
         let record = &mut self.record;
+        record.directories.maps = spec.has_maps.then(directories::choose_on_tmpfs).transpose()?;
+        let plan = &mut Plan { maps_dir: record.directories.maps.clone(), ..spec.plan.clone() };
+        if spec.has_maps {
+            let env = &mut plan.description.env;
+            env.retain(|entry| entry.split('=').next() != Some(SOCKET_VARIABLE));
+            env.push(format!("{SOCKET_VARIABLE}={MAPS_DIR}/{}", maps_socket::FILE));
+        }
         let unwritable = |error| cannot_write("write the task's record", &error);
         record.container = Some(ContainerRecord {
             id: plan.container_id.clone(),
@@ -77,10 +84,12 @@ impl Task {
         record.rotation = spec.rotation;
         record.journal.clone_from(&spec.journal);
         record.status.ports = spec.ports.clone();
-        record.has_keeper = spec.is_job;
+        record.has_keeper = spec.is_job || spec.is_exclusive;
+        record.is_guarded = spec.is_exclusive;
         let cgroup_path;
         (record.cgroup, cgroup_path) = Cgroup::of_container(self.id);
         record.save(&self.dir).and_then(|()| record.reserve_space(&self.dir)).map_err(unwritable)?;
+        self.maps = listen_for_maps(self.id, self.token, record, &self.dir, &context.registry, &mut Vec::new())?;
 
         let mut notes = spec.notes.clone().unwrap_or_else(|| sentences::read_notes(&spec.warnings.join("; ")));
         Cgroup::limit(&cgroup_path, &plan.description.limits, &mut notes);
@@ -90,7 +99,7 @@ impl Task {
         let (output, streams) = prepare::streams(record, &self.dir, &environment.credentials).map_err(unwritable)?;
         self.output = output;
         let mut argv = helper_command(&["launch", &text(&cgroup_path)]);
-        if spec.is_job {
+        if record.has_keeper {
             argv = keeper::prepare(&self.dir, &argv).map_err(unwritable)?;
         }
         prepare::start_launcher(&argv, &environment, streams, slot)

@@ -12,6 +12,7 @@ use rustix::process::{Pid, PidfdFlags};
 
 use super::keeper;
 use super::layout::Layout;
+use super::maps_socket::MapsSocket;
 use super::output::Output;
 use super::probe::{self, Probe};
 use super::record::{Exit, Origin, Record, StopCause};
@@ -25,6 +26,7 @@ use crate::network::connections::ConnectionScanner;
 use crate::network::departures::Departures;
 use crate::network::ports::TaskPorts;
 use crate::oci::bundle::helper_command;
+use skep_base::sys::error::Context as _;
 use skep_base::sys::thread::{self, Thread};
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::ObjectId;
@@ -98,8 +100,9 @@ pub struct Task {
     is_unsaved: bool,
     /// While a container with its own network drains.
     scanner: Option<ConnectionScanner>,
-    /// The parent of a job's main process.
+    /// The parent of the main process of a job or an exclusive task.
     keeper: Option<procfs::ProcessId>,
+    maps: Option<Box<MapsSocket>>,
     helpers_deadline: Option<Instant>,
     /// The main process, until it has executed its program. Its descriptor takes the place of a guard's.
     spawning: Option<Box<spawn::Spawning>>,
@@ -162,6 +165,7 @@ impl Task {
             is_unsaved: false,
             scanner: None,
             keeper: None,
+            maps: None,
             helpers_deadline: None,
             spawning: None,
             rejection: None,
@@ -202,7 +206,7 @@ impl Task {
     }
 
     /// Takes over a task from its record.
-    pub fn recover(id: ObjectId, token: Token, context: &mut Context) -> Self {
+    pub fn recover(id: ObjectId, token: Token, context: &mut Context, inherited: &mut Vec<OwnedFd>) -> Self {
         let mut task = Self::new(id, token, context);
         // A task has a record before it starts. Only a power cut loses that, so a missing record names no boot.
         task.record = Record::load(&task.dir).unwrap_or_else(|| Record::new(Origin::default()));
@@ -222,6 +226,8 @@ impl Task {
         // A record of an older shim has no space yet. Without it, a save that fails is repeated.
         let _ = task.record.reserve_space(&task.dir);
         probe::kill_unmarked_leftover(&task.dir);
+        let maps = listen_for_maps(id, token, &task.record, &task.dir, &context.registry, inherited);
+        task.maps = maps.inspect_err(|error| warn!("task {id}: {error}")).ok().flatten();
         let has_launcher = task.record.container.is_some() || task.record.has_keeper;
         if task.record.process.is_none()
             && !has_launcher
@@ -298,7 +304,12 @@ impl Task {
 
     /// What must stay open while the shim executes a new binary.
     pub fn kept_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.fifos().chain(self.guards.iter().filter_map(Guard::descriptor))
+        let maps = self.maps.as_deref().map(MapsSocket::listener);
+        self.fifos().chain(self.guards.iter().filter_map(Guard::descriptor)).chain(maps)
+    }
+
+    pub const fn has_maps(&self) -> bool {
+        self.maps.is_some()
     }
 
     /// Whether only this shim knows how the task's process ended.
@@ -315,8 +326,23 @@ impl Task {
             // A backup may have frozen it after the order to stop.
             Layout::current().freezer().release(self.id);
         }
+        self.kill_if_unguarded();
         if self.is_unsaved {
             self.save();
+        }
+    }
+
+    /// Nothing else would stop an exclusive task whose guard has died. A guard ends by itself only after the main process.
+    fn kill_if_unguarded(&mut self) {
+        let may_run = matches!(self.phase, Phase::Active | Phase::Draining { .. } | Phase::Stopping { .. });
+        if self.record.is_guarded
+            && may_run
+            && !self.keeper.is_some_and(procfs::ProcessId::is_alive)
+            && self.record.process.is_some_and(procfs::ProcessId::is_alive)
+        {
+            self.record.stop_cause.get_or_insert(StopCause::GuardLost);
+            self.signal(libc::SIGKILL);
+            self.phase = Phase::Stopping { kill_at: None };
         }
     }
 
@@ -374,10 +400,17 @@ impl Task {
             Phase::Exited | Phase::Ended => return None,
         };
         let poll = self.adoption.as_ref().filter(|adoption| adoption.pidfd.is_none()).map(|_| now + ADOPTION_POLL);
-        [phase, poll, self.quiet_until, self.output.as_ref().and_then(Output::deadline)].into_iter().flatten().min()
+        let maps = self.maps.as_ref().filter(|_| !self.is_launching()).and_then(|maps| maps.deadline(now));
+        [phase, poll, maps, self.quiet_until, self.output.as_ref().and_then(Output::deadline)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub fn set_readable(&mut self) {
+        if let Some(maps) = &mut self.maps {
+            maps.set_readable();
+        }
         // The FIFOs are registered only once the main process has executed its program.
         if self.spawning.is_none()
             && let Some(output) = &mut self.output
@@ -394,6 +427,14 @@ impl Task {
         self.watch_spawn(now, context);
         if let Some(output) = &mut self.output {
             output.pump(now);
+        }
+        // Until the launch is over, the main process is not known.
+        if !self.is_launching()
+            && let Some(maps) = &mut self.maps
+        {
+            let main = self.record.status.process.as_ref().map(|process| process.pid);
+            let roots: Vec<i32> = main.into_iter().chain(self.probe.as_ref().map(|probe| probe.pid)).collect();
+            maps.advance(now, &roots);
         }
         if self.adoption.is_some() && !self.record.process.is_some_and(procfs::ProcessId::is_alive) {
             return self.on_exit(Exit::Unknown, context);
@@ -534,12 +575,15 @@ impl Task {
             output.drain();
         }
         let was_out_of_memory = self.record.cgroup.was_out_of_memory();
-        if let Some(error) = self.record.container.as_mut().map_or(&mut self.rejection, |it| &mut it.rejection).take() {
+        let rejection = self.record.container.as_mut().map_or(&mut self.rejection, |it| &mut it.rejection).take();
+        // The shim itself sees only a signal, or a start that has failed.
+        let has_lost_permit = self.record.is_guarded && keeper::exit(&self.dir) == Some(Exit::PermitEnded);
+        if let Some(error) = rejection.filter(|_| !has_lost_permit) {
             self.reject(error + if was_out_of_memory { "; its memory limit is too low" } else { "" }, context);
         } else {
             super::volumes::note_files(&self.record, &self.dir);
             self.release(context);
-            let seen = self.record.exit.filter(|exit| *exit != Exit::Unknown);
+            let seen = self.record.exit.filter(|exit| *exit != Exit::Unknown && !has_lost_permit);
             let exit = seen.or_else(|| keeper::exit(&self.dir)).unwrap_or(Exit::Unknown);
             self.record.set_ended(exit, was_out_of_memory);
         }
@@ -554,7 +598,12 @@ impl Task {
         self.record.health_check = None;
         self.claim = None;
         self.scanner = None;
+        self.maps = None;
         self.guards.clear();
+        if self.record.is_guarded {
+            // A guard that was not killed has deleted its socket.
+            let _ = fs::remove_file(context.layout.guard(self.id));
+        }
         Record::delete_environment(&self.dir);
         std::mem::take(&mut self.record.cgroup).remove();
         if let Some(scratch) = std::mem::take(&mut self.record.directories).remove() {
@@ -667,6 +716,21 @@ impl Task {
             self.record.set_state(TaskState::Running, STARTED, String::new());
         }
     }
+}
+
+/// Opens the socket for maps of the task in `dir`, if its record has a directory for one.
+fn listen_for_maps(
+    id: ObjectId,
+    token: Token,
+    record: &Record,
+    dir: &Path,
+    registry: &Registry,
+    inherited: &mut Vec<OwnedFd>,
+) -> io::Result<Option<Box<MapsSocket>>> {
+    let Some(maps_dir) = &record.directories.maps else { return Ok(None) };
+    let socket = MapsSocket::open(id, dir, maps_dir, inherited).context("cannot open its socket for maps")?;
+    registry.register(&mut SourceFd(&socket.listener().as_raw_fd()), token, Interest::READABLE)?;
+    Ok(Some(Box::new(socket)))
 }
 
 /// The most descriptors that a task holds: two FIFOs and a log file, a lock for each directory, and a probe's two pipes.

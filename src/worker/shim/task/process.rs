@@ -7,7 +7,7 @@ use std::time::Duration;
 use mio::Token;
 
 use super::container::LAUNCH_TIMEOUT;
-use super::{Adoption, Context, Phase, Task, descriptors};
+use super::{Adoption, Context, Phase, Task, descriptors, listen_for_maps};
 use crate::linux::budget::Claim;
 use crate::linux::directories::Directories;
 use crate::linux::pid_file::{self, Role};
@@ -18,7 +18,7 @@ use crate::shim::layout::cannot_write;
 use crate::shim::pending::{Outcome, QUIET_WAIT};
 use crate::shim::prepare::{self, Child};
 use crate::shim::protocol::ShimSettings;
-use crate::shim::record::Exit;
+use crate::shim::record::{Exit, Record};
 use crate::shim::spec::ProcessSpec;
 use skep_base::sys::thread;
 use skep_base::sys::time::{Instant, monotonic};
@@ -58,7 +58,12 @@ impl Task {
     ) -> io::Result<()> {
         prepare::create_task_dir(&self.dir).map_err(|error| cannot_write("create the task's directory", &error))?;
         let (ready, claim) = outcome?;
-        let (child, output) = prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports, loan)?;
+        let open_maps = |record: &Record| {
+            self.maps = listen_for_maps(self.id, self.token, record, &self.dir, &context.registry, &mut Vec::new())?;
+            Ok(())
+        };
+        let (child, output) =
+            prepare::start(&ready, &self.dir, &mut self.record, settings, &mut context.ports, loan, open_maps)?;
         match child {
             Child::Main(main) => {
                 context.children.insert(main.pid, self.id);
@@ -82,7 +87,7 @@ impl Task {
         Ok(())
     }
 
-    /// The launcher of a job that is a process has ended.
+    /// The launcher of a process with a keeper has ended.
     pub(super) fn on_job_launched(&mut self, exit: Exit, context: &mut Context) {
         self.phase = Phase::Exited;
         self.quiet_until = None;
@@ -91,7 +96,8 @@ impl Task {
         let main = if has_started { pid_file::read(&self.dir, Role::Kept) } else { None };
         let Some(main) = main else {
             if self.record.stop_cause.is_none() {
-                self.rejection = Some(error.unwrap_or_else(|| format!("cannot start the job: {}", explain(exit))));
+                let noun = if self.record.is_guarded { "task" } else { "job" };
+                self.rejection = Some(error.unwrap_or_else(|| format!("cannot start the {noun}: {}", explain(exit))));
             }
             // The keeper may have left a process.
             self.adoption = Some(Adoption::default());

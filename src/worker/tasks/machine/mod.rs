@@ -70,6 +70,8 @@ pub struct Machine {
     /// Tasks that can start once the assignments are confirmed, and those whose end waits for the answer of a leader.
     awaiting_lease: BTreeSet<ObjectId>,
     lease: Lease,
+    /// The exclusive tasks that are to start, each with its fence once it has had a permit.
+    exclusive: BTreeMap<ObjectId, Option<Revision>>,
     outage: Outage,
     /// The tasks that serve, and that the managers do not know to be running.
     unlisted: BTreeMap<ObjectId, Listing>,
@@ -263,6 +265,7 @@ impl Machine {
             awaiting_overlays: BTreeSet::new(),
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
+            exclusive: BTreeMap::new(),
             outage: Outage::default(),
             unlisted: BTreeMap::new(),
             memo: Memo::default(),
@@ -346,6 +349,9 @@ impl Machine {
             effects.extend(self.follow_first_start(id, now, now_ms));
             effects.extend(self.follow_restart(id, now, now_ms));
             effects.extend(self.reconcile(id, now, now_ms, may_start));
+            if self.tasks.get(&id).is_none_or(Entry::has_ended) {
+                self.exclusive.remove(&id);
+            }
             self.explain_silent_shutdown(id);
             self.update_report(id);
             has_other_listing |= self.update_listing(id);
@@ -354,6 +360,19 @@ impl Machine {
             self.follow_networks(&mut effects);
         }
         effects
+    }
+
+    /// Returns the exclusive tasks that this daemon wants to start, or has started and not seen end.
+    pub fn exclusive_tasks(&self) -> BTreeSet<ObjectId> {
+        self.exclusive.keys().copied().collect()
+    }
+
+    /// An exclusive task has got a permit.
+    pub fn permitted(&mut self, task: ObjectId, fence: Revision) {
+        if let Some(known @ None) = self.exclusive.get_mut(&task) {
+            *known = Some(fence);
+            self.dirty.insert(task);
+        }
     }
 
     /// What to ask of the managers now, so that tasks can start.

@@ -36,6 +36,12 @@ impl Machine {
         if has_ended {
             return None;
         }
+        // The leader expects renewals from now on, also while the task waits for its networks or its image.
+        let is_due = !must_stop && assigned.desired_state >= TaskState::Running;
+        if is_due && assigned.task.as_ref().is_some_and(|task| task.is_exclusive()) {
+            self.exclusive.entry(id).or_default();
+        }
+        let fence = self.exclusive.get(&id).copied().flatten();
         let must_announce = entry.runs_once() && assigned.state < TaskState::Ready;
         if let Some(holder) = entry.holder {
             if entry.is_prepared && !must_stop && self.shutdown == Shutdown::NotBegun {
@@ -68,6 +74,7 @@ impl Machine {
             (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
                 let prepared = match &self.executors[executor].readiness {
                     Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
+                    _ if task.is_exclusive() && fence.is_none() => return None,
                     // A container is announced after its pull.
                     _ if must_announce && assigned.executor == PROCESS_EXECUTOR => {
                         self.announce(id, now_ms);
@@ -80,7 +87,8 @@ impl Machine {
                     _ => launch::prepare((**task).clone(), &self.node, &self.files).map_err(|error| error.to_string()),
                 };
                 match prepared {
-                    Ok(launch) => {
+                    Ok(mut launch) => {
+                        launch::set_fence(&mut launch, fence);
                         entry.holder = Some(executor);
                         return Some(Effect::Start(executor, launch.into()));
                     }

@@ -4,7 +4,7 @@ mod connection;
 mod local;
 mod logs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -18,7 +18,9 @@ use super::boot_file::{self, BootAlone, BootFile};
 use super::devices::Devices;
 use super::entry::EntryThread;
 use super::machine::{Effect, Machine, PullKey};
+use super::maps::MapsThread;
 use super::meters::Meters;
+use super::permits::PermitThread;
 use super::pulls::Pulls;
 use super::spares::Spares;
 use super::streams::{StreamOptions, Streams};
@@ -57,10 +59,12 @@ use skep_base::types::{Lineage, NodeId, ObjectId, Status};
 use skep_transport::client::{AssignmentStream, Client};
 
 /// The way to the manager that serves this node now.
-pub trait Connector: Send {
+pub trait Connector: Send + Sync {
     /// Names the manager and the certificate to use; `None` while there is no manager. A connection is made anew when it changes.
     fn target(&self) -> Option<String>;
     fn connect(&self) -> Result<Client, Status>;
+    /// Connects to the manager that follows the `failed` one, or else to the usual one. Also returns which manager that is.
+    fn connect_after(&self, failed: Option<NodeId>, timeout: Duration) -> (Option<NodeId>, Result<Client, Status>);
     /// What the node connects as.
     fn instance(&self) -> Instance;
     /// The swarm's heartbeat period has become known.
@@ -111,6 +115,7 @@ struct Shared {
 struct SharedState {
     /// By name. `None` until the executor has said whether it is ready.
     readiness: BTreeMap<String, Option<Result<(), String>>>,
+    shim_executors: BTreeSet<String>,
     port_errors: BTreeMap<String, String>,
     /// The connections through published ports that hold up a switch of the encryption.
     draining_connections: u64,
@@ -156,6 +161,7 @@ impl TaskManager {
         let names: Vec<String> = executors.iter().map(|executor| executor.name().to_owned()).collect();
         let state = SharedState {
             readiness: names.iter().map(|name| (name.clone(), None)).collect(),
+            shim_executors: executors.iter().filter(|it| it.runs_in_shim()).map(|it| it.name().to_owned()).collect(),
             hides_shutdown: boot_alone.is_some(),
             ..SharedState::default()
         };
@@ -195,7 +201,11 @@ impl TaskManager {
                 None
             }
         };
+        let connector: Arc<dyn Connector> = connector.into();
         let runner = Runner {
+            node: node.id,
+            permits: PermitThread::new(Layout::of(&node.data_dir), connector.clone(), shared.wake.clone()),
+            maps: None,
             streams,
             refuses_exec,
             pulls: Pulls::default(),
@@ -235,6 +245,7 @@ impl TaskManager {
             facts.executors.insert(name, readiness.unwrap_or_else(|| Err("it is starting".to_owned())));
         }
         facts.is_shutting_down = state.shutdown != ShutdownState::NotBegun && !state.hides_shutdown;
+        facts.shim_executors.clone_from(&state.shim_executors);
         facts.container_engine_version.clone_from(&state.engine_version);
         if state.needs_init_program && !state.init_program.as_ref().is_some_and(|path| path.is_file()) {
             state.init_program = runtime::init_program().ok();
@@ -370,7 +381,11 @@ impl Shared {
 }
 
 struct Runner {
+    node: NodeId,
     machine: Machine,
+    permits: PermitThread,
+    /// `None` until the node has a task with maps.
+    maps: Option<MapsThread>,
     freezer: Freezer,
     announced: Announced,
     boot_file: Option<BootFile>,
@@ -382,7 +397,7 @@ struct Runner {
     data_dir: PathBuf,
     admission: Admission,
     executors: Vec<(Arc<dyn Executor>, Reporter)>,
-    connector: Box<dyn Connector>,
+    connector: Arc<dyn Connector>,
     shared: Arc<Shared>,
     link: Option<Link>,
     /// Counts connections. The answer to a read of logs is valid only on the connection that asked.
@@ -441,7 +456,11 @@ impl Runner {
             self.follow_shutdown();
             let received = if is_readable { self.receive() } else { Ok(()) };
             self.machine.note_paused(|task| self.freezer.is_paused(task));
+            for (task, fence) in self.permits.fences() {
+                self.machine.permitted(task, fence);
+            }
             let effects = self.machine.decide(uptime(), wall_ms());
+            self.permits.set_wanted(self.machine.exclusive_tasks());
             self.save_boot_memo();
             // Before the HTTP routes, so that a restarted daemon withdraws no certificate from its proxy.
             if let Some(certificates) = self.machine.records.take_changed() {
@@ -554,9 +573,18 @@ impl Runner {
         others.chain(report_at).min().map(|at| at.since(uptime()))
     }
 
+    fn serve_maps(&mut self) {
+        if self.maps.is_none() {
+            let started = MapsThread::start(&Layout::of(&self.data_dir), self.node, self.connector.clone());
+            self.maps = started.inspect_err(|error| warn!("cannot serve the maps of tasks: {error}")).ok();
+        }
+    }
+
     fn take_reports(&mut self) {
+        let mut serves_maps = false;
         for (index, (executor, reporter)) in self.executors.iter().enumerate() {
             let mut reports = reporter.take();
+            serves_maps |= reports.serves_maps;
             let mut state = self.shared.lock();
             if reports.is_absent && matches!(reports.readiness, Some(Err(_))) {
                 state.readiness.remove(executor.name());
@@ -612,6 +640,9 @@ impl Runner {
                 self.shared.lock().statuses.retain(|id, _| self.machine.holder(*id).is_some());
             }
         }
+        if serves_maps {
+            self.serve_maps();
+        }
     }
 
     /// Replaces what an executor has said of a new run, whose early states no copy of the store would take.
@@ -631,6 +662,9 @@ impl Runner {
             }
             Effect::Start(executor, launch) => {
                 self.meters.starts.add(1);
+                if launch.task.has_maps() {
+                    self.serve_maps();
+                }
                 if launch.restart.is_some() {
                     warn!(
                         "restarting task {} in place: it does not run, and no leader answers",

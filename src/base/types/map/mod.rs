@@ -3,15 +3,17 @@
 //! Each entry is a hidden resource. Its id is a fixed tag, a hash of the map's name and a hash of the key, so a key is found
 //! exactly, and the entries of a map are adjacent. `manager::maps` reads and writes them.
 
+pub mod watch;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::api::Filter;
+use super::api::{Filter, WatchRequest};
 use super::object::{Meta, PackedResource, Sensitive};
-use super::{Code, Object, ObjectId, Revision, Status, Term};
+use super::{Code, Kind, Lineage, Object, ObjectId, Revision, Status, Term};
 
 /// The kind of the resources. It is that of a record, so no call for resources finds one.
 pub const KIND: &str = " skep.map";
@@ -33,6 +35,41 @@ pub const CONDITION_FAILED: Code = Code::FailedPrecondition;
 pub const FULL: Code = Code::OutOfRange;
 /// The code of a fenced write whose term is over.
 pub const DEPOSED: Code = Code::PermissionDenied;
+/// The code of a write by an exclusive task that is revoked or has ended.
+pub const REVOKED: Code = Code::AlreadyExists;
+
+/// The variable that has the path of a task's socket.
+pub const SOCKET_VARIABLE: &str = "SKEP_MAPS";
+
+/// What the label `skep.maps` lets a task do with one map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
+impl Access {
+    /// Reads `NAME[:ro],...`.
+    pub fn parse_list(text: &str) -> Result<BTreeMap<String, Self>, String> {
+        let mut maps = BTreeMap::new();
+        for item in text.split(',').map(str::trim) {
+            // A mistyped `:ro` must not become a part of a name.
+            let (name, access) = match item.split_once(':') {
+                None => (item, Self::ReadWrite),
+                Some((name, "ro")) => (name, Self::ReadOnly),
+                Some(_) => return Err(format!("{item:.80?} must be the name of a map, with nothing or :ro after it")),
+            };
+            check_name(name).map_err(|status| status.message)?;
+            if name.contains(|it: char| it.is_whitespace() || it == '*') {
+                return Err(format!("{name:?} is not one map; name each, with commas between them"));
+            }
+            if maps.insert(name.to_owned(), access).is_some() {
+                return Err(format!("it names the map {name:?} twice"));
+            }
+        }
+        Ok(maps)
+    }
+}
 
 /// A transaction on one map.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -130,6 +167,18 @@ impl<'a> StoredEntry<'a> {
     }
 }
 
+impl StoredEntry<'_> {
+    /// Returns the entry as `skep map` and a task's socket show it. `value` is null if the bytes are not UTF-8.
+    pub fn document(&self) -> serde_json::Value {
+        serde_json::json!({
+            "key": self.key,
+            "version": self.version,
+            "value": str::from_utf8(self.value).ok(),
+            "value_base64": super::base64::encode(self.value),
+        })
+    }
+}
+
 /// What `skep map ls` wants to know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListRequest {
@@ -174,6 +223,11 @@ impl ListRequest {
 }
 
 impl Listing {
+    /// Returns the listed keys of `map` in their order.
+    pub fn entries<'a>(&'a self, map: &'a str) -> impl Iterator<Item = StoredEntry<'a>> {
+        self.keys.iter().map(move |(key, it)| StoredEntry { map, key, value: &it.value.0, version: it.version })
+    }
+
     /// Adds what `request` wants to know of `entry`, and returns about how many bytes that takes.
     pub fn add(&mut self, request: &ListRequest, entry: StoredEntry<'_>) -> usize {
         const ROW_BYTES: usize = 32;
@@ -219,14 +273,12 @@ pub fn ids_of(map: &str) -> RangeInclusive<ObjectId> {
 /// The ids of all entries. Another resource may have one by chance.
 pub const ALL_IDS: RangeInclusive<ObjectId> = ObjectId(TAG)..=ObjectId(TAG | !TAG_MASK);
 
-/// The filter with which a watch gets the entries of one map, or of all. It may get those of another map too.
-pub fn filter(map: Option<&str>) -> Filter {
+/// Returns the watch of the entries of one map, or of all. It may bring those of another map too.
+pub fn watch_request(map: Option<&str>, from: Option<(Lineage, Revision)>) -> WatchRequest {
     let name_prefix = |map| format!(" {:08x}", (ids_of(map).start().0 & !TAG_MASK) >> KEY_BITS);
-    Filter {
-        kinds: vec![KIND.to_owned()],
-        name_prefixes: map.map(name_prefix).into_iter().collect(),
-        ..Filter::default()
-    }
+    let name_prefixes = map.map(name_prefix).into_iter().collect();
+    let filter = Filter { kinds: vec![KIND.to_owned()], name_prefixes, ..Filter::default() };
+    WatchRequest { from, kinds: vec![Kind::Resource], filter, ..WatchRequest::default() }
 }
 
 /// Whether a watch with this filter asks for entries.
@@ -261,13 +313,22 @@ mod tests {
     }
 
     #[test]
+    fn a_slip_in_the_label_grants_nothing() {
+        let both = [("badges".to_owned(), Access::ReadOnly), ("doors".to_owned(), Access::ReadWrite)];
+        assert_eq!(Access::parse_list("doors, badges:ro"), Ok(both.into()));
+        for text in ["", "doors,", "doors:r", "doors:RO", "doors:ro:ro", ":ro", "a b", "*", "doors,doors:ro"] {
+            assert!(Access::parse_list(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn an_entry_keeps_its_id_and_its_bytes() {
         let id = id("settings", "mode");
         assert_eq!(format!("{:032x}", { id.0 }), "6d61a7af7e7e735af888271fd85d8692");
         let object = resource(id, Meta::default(), "settings", "mode", b"eco");
         let Object::Resource(stored) = &object else { panic!("it is a resource") };
         assert_eq!(stored.payload(), b"\x08\x04\x00settingsmodeeco");
-        assert!(stored.name().starts_with(&filter(Some("settings")).name_prefixes[0]));
+        assert!(stored.name().starts_with(&watch_request(Some("settings"), None).filter.name_prefixes[0]));
         let entry = StoredEntry::of(&object).unwrap();
         assert_eq!((entry.map, entry.key, entry.value), ("settings", "mode", &b"eco"[..]));
     }
