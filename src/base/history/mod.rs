@@ -4,6 +4,8 @@
 //! of four rings on the disk. Two managers exchange whatever the other lacks, so a read needs only the local disk, and an
 //! event outlives the manager that recorded it. Whatever is missing is named as a [`Gap`].
 //!
+//! The history is outside the store, so it costs Raft nothing and can be read without a majority.
+//!
 //! ```text
 //! event-history/RING-NUMBER.jsonl   a segment: one event on each line, in the order of arrival
 //! event-history/state.json          where the history begins, and which managers could not be asked

@@ -1,6 +1,13 @@
 //! Decides what is backed up and when, and orders the nodes to do it. `base::types::workload::backup` explains the
 //! terms.
 //!
+//! ```text
+//! claims, labels, settings -> the leader's controller -> an order, on a stream -> daemon -> helper of the shim -> restic
+//! ```
+//!
+//! A job lasts only while its stream is open. So whatever dies, restic ends and the leader tries again. A copy is marked as good by a
+//! second, tiny snapshot. A restore is an import whose data comes from restic.
+//!
 //! What callers may rely on:
 //!
 //! - A copy of volumes is marked as good only if their claims are unchanged, and no task has begun to write to them

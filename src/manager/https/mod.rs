@@ -1,5 +1,15 @@
 //! What the managers decide about HTTPS: the entry nodes, the routes of services, and certificates.
 //!
+//! ```text
+//! labels -> dispatcher -> task manager -> the daemon's thread `entry` -> the shim's thread `https` -> HAProxy, keepalived
+//! leader (ACME) -> certificate records --^                                     |
+//! dispatcher, why, doctor <- the entry node's report, a record <---------------+
+//! ```
+//!
+//! A route is a label, and gives each task a port of its node. The dispatcher sends entry nodes the routes with their backends, followed by
+//! a revision of the store. Each entry node reports the revision that it follows and the tasks that still have its requests. Until those
+//! reports release a task, the dispatcher does not tell its node to stop it (`dispatcher::stops`).
+//!
 //! Not here: the proxy (`worker::https`), and the syntax of a route (`base::types`).
 
 pub mod backends;

@@ -10,6 +10,8 @@
 //!
 //! An undo begins again at `jobs`, with steps that the leader plans itself.
 //!
+//! The command polls the record of its progress, which needs no code to resume after an election.
+//!
 //! Invariants:
 //!
 //! - Each write is checked with its author's present rights, as if the author had sent it.

@@ -8,6 +8,8 @@
 //! first, because a close with unread input may discard what it has sent. So a server that sees its requester gone can
 //! drop everything at once, and the close travels along all relays.
 //!
+//! `net` accepts a stream by its ALPN name, and hands it to a thread that blocks on it, so bulk data never delays a heartbeat.
+//!
 //! Not here: how a stream is opened (`client`), accepted (`net`) and served (`node`, `worker`).
 
 pub mod backup;

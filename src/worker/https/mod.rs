@@ -6,6 +6,9 @@
 //! As in HAProxy, a *backend* is the section of the configuration that serves one route, and a *server* is one task in
 //! it. A *probe* tests whether a server speaks the route's scheme. A *visit* requests a page, as a visitor would.
 //!
+//! With encrypted traffic HAProxy runs in the tunnel's namespace, with listeners of the host, and so cannot send in the clear. A relay in
+//! each shim leads from the tunnel to each task.
+//!
 //! Not here: which routes and tasks there are (the managers), and making a plan of them (`tasks`).
 //!
 //! Invariants: configuration, passwords and keys are only in memory. The shim parses nothing that a client has written.

@@ -1,5 +1,12 @@
 //! A manager's end of streams. The thread `streams` takes each connection that `net` hands over, and starts a thread for it.
 //!
+//! ```text
+//! skep exec -> manager -> (the manager with the node's session) <- node's daemon -> helper of the shim -> program
+//! ```
+//!
+//! Workers only dial out. The manager sends a ticket down the node's assignment stream, and the node dials back with it. The ticket works
+//! once and only for that node.
+//!
 //! `node::common::operations` has the rule for each request. A worker may use only its own ticket, and fetch only the blobs
 //! that its tasks name. Another manager's request is passed to no further manager.
 //!
