@@ -9,6 +9,25 @@
 //! `groups` has the headings of `skep --help`, and `examples.txt` the examples. `common` says which common flags a
 //! command takes, and `timeouts` has its default of `--timeout`. `wording` adapts the texts that commands share.
 //! `overview` is the short screen of `skep -h`. `scripts/commands` makes a page of the book from the screens.
+//!
+//! # Adding a command or a flag
+//!
+//! The grammar is declared with clap, beside the code of each command. A field's doc comment is its help text. A new command also needs
+//! a heading in `groups`, and one to three examples in `examples.txt`. If it does not take all common flags, or has its own default of
+//! `--timeout`, say so in `common` or `timeouts`.
+//!
+//! - A flag of `run` and `install` is in `RunArgs` in `daemon/setup/run_args.rs`. `daemon/run/mod.rs` turns those into the node's
+//!   `Config`. `skep install` remembers a flag of `run` without further code.
+//! - Such a flag about tasks is in `ExecutorArgs` in `daemon/setup/executor_args.rs`. `options` in `daemon/executors.rs` turns those into
+//!   the `ServerOptions` of `daemon/server.rs`.
+//! - A flag of `service create` and `update` is in `cli/workload/service/spec/flags.rs`: in the struct of its subject, or in `Additions`
+//!   and `Removals` for a list. It takes effect in `settings.rs` beside that file, or in `lists.rs` for `-add` and `-rm` forms.
+//! - A flag of every command is in `Common` in `deploy/command/args.rs`, and takes effect in `deploy/command/context.rs`.
+//! - A flag of another command is in the `Args` type that its variant in `cli/grammar.rs` names. It takes effect in the function that
+//!   `dispatch` in `cli/lib.rs` calls.
+//!
+//! Use Docker's name and syntax if Docker has the flag. Where the flag cannot take effect, refuse it or warn (guarantee 10). Add a test,
+//! in `tests/process/` if it needs a daemon.
 
 mod common;
 mod examples;

@@ -23,6 +23,25 @@
 //!
 //! Not here: whether an entry is committed (`raft`), what a change may do (`store`), and recovery, which feeds the same
 //! entries to the same [`Applier`] before its thread runs.
+//!
+//! # Adding a kind of log entry
+//!
+//! First see whether you need one. A `Change` (`base/types/change.rs`) already creates, updates and removes any object under conditions.
+//! A new kind may be written only when the swarm's feature level shows that every manager knows it.
+//!
+//! 1. Choose the level. If a release has the present `FEATURE_LEVEL` (`base/types/api/mod.rs`), raise it by one; otherwise share it. Give
+//!    your feature a constant of its own with that number. `manager/level.rs` raises the swarm's level and needs no change.
+//! 2. Define the entry. An edit of a task is a new *last* variant of `TaskEdit` in `base/types/workload/change.rs`, because the log stores
+//!    a variant's position. Anything else needs an unexported type under a new version in `base/codec/envelope.rs`: the enums `Command`
+//!    and `Operation` are released and exhaustive.
+//! 3. Decode and apply it. `read.rs` decodes entries, `machine.rs` applies them, and `consensus/store/change.rs` edits the state. The
+//!    result may depend only on the entry and the state, so put times and random values into the entry.
+//! 4. Check the level wherever it is proposed. Compare `state.feature_level()` with your constant. Refuse a request in `decide` in
+//!    `manager/control/workload/write.rs`, and hold back a controller that would write the entry.
+//! 5. Decide whether a leader with a nearly full disk accepts it, in `purpose` in `consensus/raft/machine/disk.rs`.
+//! 6. Add its bytes to `consensus/store/tests/golden.rs`, and write the file with `SKEP_GOLDEN=write cargo test -p skep-consensus golden`.
+//!    No existing file in `tests/golden/` may change. Test the refusal at `OLDEST_LEVEL`, and run `scripts/compat`.
+//! 7. Add to the release notes what an operator will notice.
 
 mod machine;
 mod read;

@@ -13,6 +13,25 @@
 //! - Limits are checked against the leader's state, so changes that are in flight together can exceed a count by theirs.
 //!
 //! Not here: what a record means, and whether a caller has the permission that its kind states.
+//!
+//! # Adding a kind
+//!
+//! A kind takes three files, and no change of the protocol. `testing.rs` is an example that uses every rule.
+//!
+//! 1. Write the type in a new file in `base/types/workload/`. Derive `Serialize` and `Deserialize`, and implement `Record`: a `KIND` such
+//!    as `" skep.note"`, with its leading space, and a `key`. The name has only lower-case letters and hyphens. Hold secrets in
+//!    `Sensitive` (`base::types::object`). It hides them from `Debug`, but only `redacted` hides them from clients.
+//! 2. Declare that module in `base/types/workload/mod.rs`.
+//! 3. In `kinds.rs`, implement `Rules` for the type, and add it to `KINDS`. A kind that clients write needs `check_write` as well as
+//!    `WRITE`. A kind's level is the floor by default. Give a new kind the level of the release that adds it.
+//!
+//! A released kind may gain fields with `#[serde(default, skip_serializing_if = …)]`, but never renames one. A manager of the previous
+//! release keeps such a field without acting on it, so check the feature level before you set one that must be obeyed.
+//!
+//! `update_record` keeps the fields that were redacted, except in an item of a list that it changes: put such items in a map.
+//! `put_record` replaces them, so putting back a record that a client has read erases its secrets.
+//!
+//! Test a kind as `simulation/scenarios/records.rs` does.
 
 mod feed;
 mod kinds;

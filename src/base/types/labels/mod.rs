@@ -4,6 +4,16 @@
 //! all come from [`ALL`]. Code that acts on a setting reads its row: `labels::DRAIN.of(&task.service_annotations.labels)`.
 //!
 //! Not here: rules that involve the rest of a spec (`manager/control`, `manager/settings`), and the labels that skep writes itself.
+//!
+//! # Adding a setting
+//!
+//! 1. Add a row to `table.rs`. `DRAIN` is one that nodes read, and `DNS_UNREADY` one that only managers read. Parsers go below the table.
+//!    Test the bounds of a new one in `manager/settings/mod.rs`. A label's level is the floor by default. Give a new label the level of
+//!    the release that adds it, because the previous release would not obey it.
+//! 2. Run `SKEP_BLESS=1 cargo test --lib -- label settings`. It tests every row, and writes `docs/reference/labels.md`.
+//!
+//! Then use the value: `ROW.of(&service.spec.annotations.labels)` on a manager, or `ROW.of(&task.service_annotations.labels)` on a node.
+//! If some specs leave it without effect, warn in `manager/settings/warnings.rs`.
 
 pub mod duration;
 pub mod schedule;

@@ -1,6 +1,19 @@
 //! Services and tasks as callers see them: summaries, filters, explanations and log lines.
 //!
 //! The stored objects are in [`super::object`]. The types here are computed when they are read.
+//!
+//! # Adding a fact of a node or a cause of a task
+//!
+//! Programs act on typed values. A task's `message` and `error` are for people.
+//!
+//! - A fact of a node is a field of `NodeFacts` in `facts.rs`. Set it in `update_facts`, as `describe` in `worker/tasks/run/mod.rs` does.
+//!   Read it with `description.facts()`. That decodes everything, so call it once for each node, and not for each task.
+//! - A cause is a variant of `TaskCause` in `details.rs`. Pass `cause.with_error(text)` to the executor's `set_state`. Read it with
+//!   `task.cause()`.
+//! - What an executor finds at a start is a field of `Notes` in `details.rs`. Set it in the executor's `set_notes`. Read it with
+//!   `task.details().notes`.
+//!
+//! The default of a field must suit a node that does not know it. Limit a new text of a task in `DetailedStatus::bounded`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,14 @@
 //! A command gets one [`Ui`], and hands it both forms of a result. The `Ui` prints the form that the user has chosen.
 //! With `--json`, it leaves out notes, hints and progress, and asks no question.
 //!
+//! Put users' text into a message as it is: a string always becomes one clean line. Several lines are a `Text`.
+//!
+//! - For a result, call `report(json, text)`, or `rows` for a table of the JSON's own fields.
+//! - For an item of a stream, call `stream`, then `flush`. With `--json`, that prints one object on a line.
+//! - For a remark or a next step, call `note` or `hint`.
+//! - For a warning, call `warn`. With `--json`, that prints an object on standard error.
+//! - For a question, call `confirm`. With `--json`, that is an error, unless there is `--yes`.
+//!
 //! Invariants: text leaves without the characters that could mislead a terminal's reader, and JSON has them escaped.
 //! Only [`Ui::bytes`] and [`Ui::error_bytes`] pass everything. A reader that closes standard output fails no command.
 //!

@@ -7,6 +7,20 @@
 //!
 //! Not here: what all calls with one number have in common, such as their limits ([`routes::route`]), and whether an
 //! object is the user's own (`manager::control::scope`).
+//!
+//! # Adding a call
+//!
+//! 1. Append a last variant to an enum of `base/types/workload/wire.rs`, or for a stream to `Request` in `stream.rs` beside it. Send it
+//!    only to a node whose feature level knows it.
+//! 2. Give it one arm in the `rule` of its type, in this folder. If the request belongs in the audit log, the arm also has an `Action`,
+//!    and the `Subject` of its event. Run `INSTA_UPDATE=always cargo test -p skep-simulation rules::`, and review the new row in the
+//!    table of all rules.
+//! 3. Serve it where the compiler points: in `manager/control/workload/`, `node/manager/workloads.rs` or `node/manager/streams/`. If a
+//!    worker may ask, check there that the object is its own.
+//! 4. Add a method to `Client` in `transport/client/`.
+//!
+//! A route of the Docker API states its permission beside its handler, in `daemon/docker_api/routes/mod.rs`. The handler's calls are made
+//! for the API's caller, and authorized again. Nobody has a new permission until `granted` in `transport/access/mod.rs` lists it.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
