@@ -49,6 +49,11 @@ impl Candidates {
     /// An expired certificate is among them, because a database must be able to restart while its renewal fails. One that
     /// had expired before the service was created is not, so that a first deploy waits for a valid one.
     pub fn of(state: &State, service: &Service, now_ms: u64) -> Self {
+        Self::among(records::list::<Certificate>(state), service, now_ms)
+    }
+
+    /// Chooses as [`Self::of`] does, for a caller that has already read the certificates.
+    pub fn among(all: impl Iterator<Item = Certificate>, service: &Service, now_ms: u64) -> Self {
         let mut hosts = mounted::hosts(&service.spec.annotations.labels);
         if let Some(previous) = &service.previous_spec {
             hosts.extend(mounted::hosts(&previous.annotations.labels));
@@ -56,7 +61,7 @@ impl Candidates {
         let now = Timestamp(now_ms);
         let expired_before = service.meta.created_at.min(now);
         let mut certificates = Vec::new();
-        for certificate in records::list::<Certificate>(state) {
+        for certificate in all {
             if certificate.not_after > expired_before && hosts.iter().any(|host| certificate.covers(host)) {
                 certificates.push(certificate);
             }

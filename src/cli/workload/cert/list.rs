@@ -10,6 +10,7 @@ use skep_base::types::api::Filter;
 use skep_base::types::record::Record;
 use skep_base::types::workload::https::certificate::{Certificate, Order, Source, is_private};
 use skep_base::types::workload::https::dns::DnsSettings;
+use skep_base::types::workload::https::index::CertificateIndex;
 use skep_base::types::workload::https::renewal::{RenewalAdvice, renewal_time};
 use skep_base::types::workload::https::{HttpsSettings, mounted, route};
 use skep_base::types::{Code, Timestamp};
@@ -33,7 +34,7 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     for record in client.records::<Order>("", stale, timeout)? {
         orders.insert(Certificate::managed_name(&record.value.host), record.value);
     }
-    let certificates: Vec<_> =
+    let certificates: CertificateIndex =
         client.records::<Certificate>("", stale, timeout)?.into_iter().map(|record| record.value).collect();
     let mut advice = BTreeMap::new();
     for record in visible_records::<RenewalAdvice>(client, freshness, timeout)? {
@@ -52,7 +53,7 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     let services = client.services(&Filter::default(), stale, timeout)?;
     let mut used = BTreeSet::new();
     for host in services.iter().flat_map(|summary| mounted::hosts(&summary.service.spec.annotations.labels)) {
-        if let Some(chosen) = mounted::choose(&certificates, &host, now) {
+        if let Some(chosen) = mounted::choose(certificates.all(), &host, now) {
             used.insert(&chosen.name);
         }
     }
@@ -60,7 +61,10 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     let mut wanted = used.clone();
     let front_hosts = route::front_hosts(services.iter().map(|summary| &summary.service));
     for route in services.iter().flat_map(|summary| route::of(&summary.service.spec.annotations.labels)) {
-        if is_on && let Some(served) = Certificate::served_for(&certificates, &route.host, &front_hosts, now) {
+        if is_on
+            && let Some(served) =
+                Certificate::served_for(certificates.covering(&route.host), &route.host, &front_hosts, now)
+        {
             used.insert(&served.name);
             if !route.is_behind_front {
                 wanted.insert(&served.name);
@@ -68,14 +72,14 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
         }
     }
     if let Some(host) = settings.as_ref().and_then(HttpsSettings::default_host)
-        && let Some(served) = Certificate::best_for(&certificates, host, now)
+        && let Some(served) = Certificate::best_for(certificates.covering(host), host, now)
     {
         used.insert(&served.name);
     }
 
     // Make a row for each certificate, together with the order that renews it.
     let mut rows = Vec::new();
-    for certificate in &certificates {
+    for certificate in certificates.all() {
         let order = orders.remove(&certificate.name);
         let state = state(certificate, order.as_ref(), now);
         let is_used = used.contains(&certificate.name);
@@ -110,7 +114,8 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     if let Some(format) = format.get(is_quiet) {
         return format.print_own(ui, &COLUMNS, &rows);
     }
-    let text = if is_quiet { Text::of(certificates.iter().map(|it| &it.name)) } else { Text::table(&COLUMNS, &rows) };
+    let text =
+        if is_quiet { Text::of(certificates.all().iter().map(|it| &it.name)) } else { Text::table(&COLUMNS, &rows) };
     ui.report(&document, text)?;
     DONE
 }

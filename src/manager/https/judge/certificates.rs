@@ -58,9 +58,8 @@ fn staging(judge: &Judge<'_>, host: &str, certificate: &Certificate) -> Option<P
     if !certificate.is_from_staging() {
         return None;
     }
-    let mut formers = judge.facts.former_certificates.iter();
-    let was_trusted =
-        formers.any(|former| former.covers(host) && former.is_valid(judge.facts.now) && !former.is_from_staging());
+    let formers = judge.facts.former_certificates.covering(host);
+    let was_trusted = formers.iter().any(|former| former.is_valid(judge.facts.now) && !former.is_from_staging());
     let severity = if was_trusted { Severity::Error } else { Severity::Warning };
     let text = format!("the certificate of {host} is from a staging server, so browsers refuse it");
     let hint = if is_staging(judge.facts.settings.as_ref()?.directory_url()) {

@@ -36,7 +36,7 @@ pub(super) fn problems(judge: &Judge<'_>, route: &HttpRoute) -> Vec<Problem> {
 /// Returns a warning if the settings name a default certificate that the entry nodes cannot serve.
 pub(super) fn default_certificate_problem(facts: &Facts<'_>) -> Option<Problem> {
     let host = facts.settings.as_ref()?.default_host()?;
-    let why = match Certificate::best_for(&facts.certificates, host, facts.now) {
+    let why = match Certificate::best_for(facts.certificates.covering(host), host, facts.now) {
         None => "has no certificate",
         Some(certificate) if !certificate.is_valid(facts.now) => "has no valid certificate",
         Some(Certificate { name, .. }) => {

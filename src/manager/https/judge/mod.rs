@@ -32,6 +32,7 @@ use skep_base::types::workload::https::HttpsSettings;
 use skep_base::types::workload::https::certificate::{Certificate, Order, Source};
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::{BackendFault, EntryReport, FloatingState, ProbeResult, RouteFault};
+use skep_base::types::workload::https::index::CertificateIndex;
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
 use skep_base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
@@ -53,7 +54,7 @@ pub struct Facts<'a> {
     pub reports: BTreeMap<NodeId, EntryReport>,
     /// The certificate orders, by host.
     pub orders: BTreeMap<String, Order>,
-    pub certificates: Vec<Certificate>,
+    pub certificates: CertificateIndex,
     /// The hosts with `tls=front`. They are collected only if a certificate is meant for such hosts.
     pub front_hosts: BTreeSet<String>,
     /// Whether the swarm has a provider for DNS-01.
@@ -61,7 +62,7 @@ pub struct Facts<'a> {
     /// The advice of the authority, by host.
     pub advice: BTreeMap<String, RenewalAdvice>,
     /// The certificates from earlier authorities.
-    pub former_certificates: Vec<Certificate>,
+    pub former_certificates: CertificateIndex,
 }
 
 /// What the store says about the tasks and the secret of one route.
@@ -119,8 +120,8 @@ impl<'a> Facts<'a> {
     }
 
     fn of_routes(state: &'a State, now_ms: u64) -> Self {
-        let certificates: Vec<Certificate> = records::list(state).collect();
-        let needs_front_hosts = certificates.iter().any(|certificate| certificate.is_for_front);
+        let certificates: CertificateIndex = records::list::<Certificate>(state).collect();
+        let needs_front_hosts = certificates.all().iter().any(|certificate| certificate.is_for_front);
         Self {
             orders: records::list::<Order>(state).map(|order| (order.host.clone(), order)).collect(),
             certificates,
@@ -134,7 +135,7 @@ impl<'a> Facts<'a> {
 
     /// Returns the certificate that the entry nodes serve for a host.
     fn served(&self, host: &str) -> Option<&Certificate> {
-        Certificate::served_for(&self.certificates, host, &self.front_hosts, self.now)
+        Certificate::served_for(self.certificates.covering(host), host, &self.front_hosts, self.now)
     }
 }
 
@@ -142,7 +143,7 @@ impl<'a> Facts<'a> {
 pub fn status(state: &State, now_ms: u64) -> HttpsStatus {
     let mut facts = Facts::of_entry_nodes(state, now_ms);
     if facts.settings.as_ref().and_then(HttpsSettings::default_host).is_some() {
-        facts.certificates = records::list(state).collect();
+        facts.certificates = records::list::<Certificate>(state).collect();
     }
     HttpsStatus { dns: dns::status(state, now_ms), ..entry::status(&facts) }
 }

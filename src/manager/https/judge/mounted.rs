@@ -27,9 +27,10 @@ pub fn mounts(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Option<Moun
             return None;
         }
         let judge = judge.get_or_insert_with(|| Judge::new(Facts::of_routes(state, now_ms)));
-        let candidates = Candidates::of(state, service, now_ms);
         let mut problems = Vec::new();
         for host in mounted::hosts(labels) {
+            let covering = judge.facts.certificates.covering(&host);
+            let candidates = Candidates::among(covering.into_iter().cloned(), service, now_ms);
             let certificate = candidates.for_host(&host);
             if let Some(problem) = problem(judge, &host, certificate) {
                 problems.push(MountProblem { host, has_certificate: certificate.is_some(), problem });

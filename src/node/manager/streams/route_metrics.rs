@@ -12,6 +12,7 @@ use skep_base::types::access::Principal;
 use skep_base::types::object::NodeState;
 use skep_base::types::workload::https::certificate::Certificate;
 use skep_base::types::workload::https::entry::{LATENCY_BOUNDS_MS, RouteTraffic, Traffic};
+use skep_base::types::workload::https::index::CertificateIndex;
 use skep_base::types::workload::https::route;
 use skep_base::types::workload::stream::{EntryAction, Message, Request};
 use skep_base::types::{NodeId, Status, Timestamp};
@@ -60,12 +61,12 @@ fn services_by_route(state: &State) -> Routes {
 
 /// By host, of the certificate that is served. One that no route uses expires without harm.
 fn expiries(state: &State, routes: &Routes) -> String {
-    let certificates: Vec<Certificate> = records::list(state).collect();
+    let certificates: CertificateIndex = records::list::<Certificate>(state).collect();
     let front_hosts = route::front_hosts(state.services());
     let now = Timestamp(wall_ms());
     let expiry = |address: &String| {
         let host = address.split('/').next()?;
-        let served = Certificate::served_for(&certificates, host, &front_hosts, now)?;
+        let served = Certificate::served_for(certificates.covering(host), host, &front_hosts, now)?;
         Some((format!("{{host={host:?},source={}}}", serde_json::json!(served.source)), served.not_after.0 / 1000))
     };
     let mut text = String::new();

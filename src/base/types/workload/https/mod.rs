@@ -11,6 +11,7 @@
 pub mod certificate;
 pub mod dns;
 pub mod entry;
+pub mod index;
 pub mod maintenance;
 pub mod mounted;
 pub mod renewal;
