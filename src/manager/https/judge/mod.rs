@@ -51,6 +51,7 @@ pub struct Facts<'a> {
     pub settings_version: Revision,
     pub settings_written_at: Timestamp,
     pub entry_nodes: Vec<&'a Node>,
+    /// The last report of each entry node. [`Judge::new`] sorts their lists.
     pub reports: BTreeMap<NodeId, EntryReport>,
     /// The certificate orders, by host.
     pub orders: BTreeMap<String, Order>,
@@ -233,7 +234,10 @@ pub fn certificates(state: &State, now_ms: u64) -> Vec<HostCertificate<'_>> {
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(facts: Facts<'a>) -> Self {
+    pub fn new(mut facts: Facts<'a>) -> Self {
+        for report in facts.reports.values_mut() {
+            sort_lists(report);
+        }
         let status = entry::status(&facts);
         Self { shared: entry::shared_problems(&status), status, facts, definitions: Definitions::default() }
     }
@@ -305,7 +309,7 @@ impl<'a> Judge<'a> {
                 status.problems.extend(backend_problem);
             }
         }
-        status.is_unchecked = self.serving().any(|(_, report)| report.unchecked_routes.contains(&status.address));
+        status.is_unchecked = self.serving().any(|(_, report)| is_listed(&report.unchecked_routes, &status.address));
         status.problems.extend(auth_problem(route, route_facts));
         status.problems.extend(options::problem(self, route));
         status.problems.order_by_key(|problem| Reverse(problem.severity));
@@ -328,7 +332,8 @@ impl<'a> Judge<'a> {
         }
 
         // Collect the faults that the entry nodes report for this port, except those of another route's scheme.
-        let scheme_works = |report: &EntryReport| report.working_schemes.contains(&(service.id, port, scheme));
+        let scheme_works =
+            |report: &EntryReport| report.working_schemes.binary_search(&(service.id, port, scheme)).is_ok();
         let mut faults = Vec::new();
         let mut floating_ip_has_fault = false;
         for (node, report) in self.serving() {
@@ -343,7 +348,7 @@ impl<'a> Judge<'a> {
 
         // Without a fault, the route works, unless the entry nodes still wait for the first answer of a task.
         let Some(&(node, fault)) = faults.first() else {
-            let is_unproven = self.serving().all(|(_, report)| report.unproven_backends.contains(&(service.id, port)));
+            let is_unproven = self.serving().all(|(_, report)| awaits_first_probe(report, service, port));
             let is_pending = serving_count > 0 && (is_unproven || route_facts.is_unanswered);
             if !is_pending || self.serving().any(|(_, report)| scheme_works(report)) {
                 return None;
@@ -386,8 +391,7 @@ impl<'a> Judge<'a> {
 
         // Find the first entry node that reports a fault. `NeverWorked` is ignored if the route works for the visitors
         // of any entry node, because then only the test request fails.
-        let works_for_visitors =
-            self.serving().any(|(_, report)| report.excused_routes.iter().any(|route| route == address));
+        let works_for_visitors = self.serving().any(|(_, report)| is_listed(&report.excused_routes, address));
         let mut first_fault = None;
         for (node, report) in self.serving() {
             let Some(fault) = route_fault(report, service, address) else { continue };
@@ -479,24 +483,38 @@ impl<'a> Judge<'a> {
     }
 }
 
+/// Sorts the lists of a report that can name every route. The judge searches them for each route, by bisection.
+fn sort_lists(report: &mut EntryReport) {
+    report.backend_faults.order_by_key(|(service, port, _)| (*service, *port));
+    report.failing_routes.order_by_key(|(service, address, _)| (*service, address.clone()));
+    report.unproven_backends.order_by(Ord::cmp);
+    report.working_schemes.order_by(Ord::cmp);
+    report.excused_routes.order_by(Ord::cmp);
+    report.unchecked_routes.order_by(Ord::cmp);
+}
+
+fn is_listed(sorted_addresses: &[String], address: &str) -> bool {
+    sorted_addresses.binary_search_by(|listed| listed.as_str().cmp(address)).is_ok()
+}
+
+fn awaits_first_probe(report: &EntryReport, service: &Service, port: u16) -> bool {
+    report.unproven_backends.binary_search(&(service.id, port)).is_ok()
+}
+
 /// Returns the fault that an entry node reports for the service's tasks at this port.
 fn backend_fault(report: &EntryReport, service: &Service, port: u16) -> Option<BackendFault> {
-    for &(faulty_service, faulty_port, fault) in &report.backend_faults {
-        if faulty_service == service.id && faulty_port == port {
-            return Some(fault);
-        }
-    }
-    None
+    let wanted = (service.id, port);
+    let first = report.backend_faults.partition_point(|(id, faulty_port, _)| (*id, *faulty_port) < wanted);
+    let (id, faulty_port, fault) = report.backend_faults.get(first)?;
+    ((*id, *faulty_port) == wanted).then_some(*fault)
 }
 
 /// Returns the fault that an entry node reports for the service's route with this address.
 fn route_fault(report: &EntryReport, service: &Service, address: &str) -> Option<RouteFault> {
-    for (failing_service, failing_address, fault) in &report.failing_routes {
-        if *failing_service == service.id && failing_address == address {
-            return Some(*fault);
-        }
-    }
-    None
+    let wanted = (service.id, address);
+    let first = report.failing_routes.partition_point(|(id, failing, _)| (*id, failing.as_str()) < wanted);
+    let (id, failing, fault) = report.failing_routes.get(first)?;
+    ((*id, failing.as_str()) == wanted).then_some(*fault)
 }
 
 /// Whether the report shows that its entry node gets answers from the tasks of the route with this address and port.
@@ -505,11 +523,10 @@ fn gets_answers(report: &EntryReport, service: &Service, address: &str, port: u1
     if report.probes.is_none() {
         return false;
     }
-    let has_failing_route = report.failing_routes.iter().any(|(id, ..)| *id == service.id);
-    let has_backend_fault = report.backend_faults.iter().any(|(id, ..)| *id == service.id);
-    let awaits_first_probe = report.unproven_backends.contains(&(service.id, port));
-    let awaits_first_request = report.unchecked_routes.iter().any(|route| route == address);
-    !has_failing_route && !has_backend_fault && !awaits_first_probe && !awaits_first_request
+    let has_failing_route = report.failing_routes.binary_search_by_key(&service.id, |(id, ..)| *id).is_ok();
+    let has_backend_fault = report.backend_faults.binary_search_by_key(&service.id, |(id, ..)| *id).is_ok();
+    let awaits_first_request = is_listed(&report.unchecked_routes, address);
+    !has_failing_route && !has_backend_fault && !awaits_first_probe(report, service, port) && !awaits_first_request
 }
 
 /// Whether the node holds the floating address. Visitors of that address cannot use any other entry node.

@@ -446,3 +446,33 @@ fn a_default_certificate_that_does_not_exist_is_warned_of() {
         check(expected, "", |swarm| swarm.settings.get_or_insert_default().default_certificate = Some(host.to_owned()));
     }
 }
+
+#[test]
+fn a_route_is_found_in_the_lists_of_a_report_whatever_their_order() {
+    let (_, route) = Swarm::judge(|swarm| {
+        for report in &mut swarm.reports {
+            report.unchecked_routes = [HOST, "b.test", "a.test"].map(str::to_owned).into();
+        }
+    });
+    assert!(route.is_unchecked);
+
+    let service = Service { id: skep_base::types::ObjectId(3), ..Service::default() };
+    let other = skep_base::types::ObjectId(1);
+    let mut report = EntryReport {
+        backend_faults: vec![
+            (service.id, 81, BackendFault::Refused),
+            (service.id, 80, BackendFault::Unreachable),
+            (other, 82, BackendFault::BadResponse),
+        ],
+        failing_routes: vec![
+            (service.id, "b.test".to_owned(), RouteFault::NeverWorked),
+            (other, "a.test".to_owned(), RouteFault::NeverWorked),
+        ],
+        ..EntryReport::default()
+    };
+    sort_lists(&mut report);
+    let faults = [80, 81, 82].map(|port| backend_fault(&report, &service, port));
+    assert_eq!(faults, [Some(BackendFault::Unreachable), Some(BackendFault::Refused), None]);
+    let failures = ["a.test", "b.test"].map(|address| route_fault(&report, &service, address));
+    assert_eq!(failures, [None, Some(RouteFault::NeverWorked)]);
+}
