@@ -1,5 +1,7 @@
 //! Turns the warnings about a service's routes that need a look, but prove no failure, into findings.
 
+use std::collections::BTreeSet;
+
 use super::round::Round;
 use super::services::subject_of;
 use skep_base::types::alert::Subject;
@@ -42,12 +44,14 @@ fn open_login(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
 
 /// A port beside `auth=` or `allow=` is no finding, because an upgrade must not raise alerts about a stack that is unchanged.
 fn bypassed_login(service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
+    let declared = route::of(&service.spec.annotations.labels);
+    let with_login: BTreeSet<String> =
+        declared.iter().filter(|route| route.login.is_some()).map(|route| route.address()).collect();
     for bypassed in routes {
         let Some(problem) = bypassed.problems.iter().find(|problem| problem.cause == status::Cause::Bypassed) else {
             continue;
         };
-        let declared = route::of(&service.spec.annotations.labels);
-        if declared.iter().any(|route| route.login.is_some() && route.address() == bypassed.address) {
+        if with_login.contains(&bypassed.address) {
             let summary = format!("{} {OPEN_LOGIN_WORDS} through a published port", bypassed.address);
             return Some(describe(Cause::LoginOpen, service, bypassed, problem, summary));
         }

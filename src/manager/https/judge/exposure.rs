@@ -7,11 +7,13 @@ use skep_base::types::workload::https::route::HttpRoute;
 use skep_base::types::workload::https::route::protection::ProtectedRoute;
 use skep_base::types::workload::https::status::{Cause, Problem, Scope, Severity};
 
-/// Returns a warning for each kind of way around `route`, or through it. `all` has the routes of its service.
+/// Returns a warning for each kind of way around `route`, or through it. `all` has the routes of its service,
+/// and `protected` those of them that have a protection.
 pub(super) fn problems(
     service: &Service,
     route: &HttpRoute,
     all: &[HttpRoute],
+    protected: &[ProtectedRoute],
     definitions: &Definitions,
 ) -> Vec<Problem> {
     let spec = &service.spec;
@@ -19,7 +21,7 @@ pub(super) fn problems(
     let ways_by_cause = [
         (Cause::TraefikGuardIgnored, ignored.into_iter().collect()),
         (Cause::Bypassed, bypasses(spec, route)),
-        (Cause::OpenRoute, aliases(spec, route, all, &ProtectedRoute::among(spec, all))),
+        (Cause::OpenRoute, aliases(spec, route, all, protected)),
     ];
     let mut problems = Vec::new();
     for (cause, ways) in ways_by_cause {
@@ -60,7 +62,8 @@ mod tests {
         definitions.add(&site.spec);
         definitions.add(&service(other).spec);
         let routes = route::of(&site.spec.annotations.labels);
-        let mut found = problems(&site, &routes[0], &routes, &definitions).into_iter();
+        let protected = ProtectedRoute::among(&site.spec, &routes);
+        let mut found = problems(&site, &routes[0], &routes, &protected, &definitions).into_iter();
         found.find(|it| it.cause == Cause::TraefikGuardIgnored).map(|it| it.text).unwrap_or_default()
     }
 
@@ -132,7 +135,9 @@ mod tests {
             service.spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
             service.spec.task.runtime = Runtime::Container(Box::default());
             let routes = route::of(&service.spec.annotations.labels);
-            problems(&service, &routes[0], &routes, &Definitions::default()).first().map(|problem| problem.cause)
+            let protected = ProtectedRoute::among(&service.spec, &routes);
+            let found = problems(&service, &routes[0], &routes, &protected, &Definitions::default());
+            found.first().map(|problem| problem.cause)
         };
         let open = "a.test:80";
         let guarded = "host=a.test,port=80,auth=staff";

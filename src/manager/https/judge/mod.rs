@@ -35,6 +35,7 @@ use skep_base::types::workload::https::entry::{BackendFault, EntryReport, Floati
 use skep_base::types::workload::https::index::CertificateIndex;
 use skep_base::types::workload::https::maintenance::Pause;
 use skep_base::types::workload::https::renewal::{FormerCertificates, RenewalAdvice};
+use skep_base::types::workload::https::route::protection::ProtectedRoute;
 use skep_base::types::workload::https::route::{self, HttpRoute, Scheme, Target};
 use skep_base::types::workload::https::status::{
     Cause, HttpsStatus, Problem, RouteStatus, Scope, ServedCertificate, Severity,
@@ -161,6 +162,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
         let judge = judge.get_or_insert_with(|| Judge::of_routes(state, now_ms));
         let backends = backends::of(state, service, &routes);
         let round = super::visit_round(state, service);
+        let protected = ProtectedRoute::among(&service.spec, &routes);
         let mut statuses = Vec::new();
         for route in &routes {
             // A redirect has no port, and so no backends.
@@ -174,7 +176,7 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
                 status.problems.insert(0, pause_problem(&pause));
             }
             status.problems.extend(login::problem(judge, state, route));
-            status.problems.extend(exposure::problems(service, route, &routes, &judge.definitions));
+            status.problems.extend(exposure::problems(service, route, &routes, &protected, &judge.definitions));
             status.problems.order_by_key(|problem| Reverse(problem.severity));
             status.visit = visits::of(judge, service, &status, round);
             statuses.push(status);
