@@ -254,7 +254,7 @@ pub fn scan(top: &Path, mut visit: impl FnMut(&mut Walker, &CStr) -> io::Result<
         Err(Errno::NOENT) => return Ok(()),
         opened => opened?,
     };
-    let mut walker = Walker::inside(handle.as_fd())?.with_max_open_parents(SCAN_OPEN_PARENTS);
+    let mut walker = Walker::inside(handle.as_fd())?.with_max_open_parents(MAX_OPEN_PARENTS);
     let mut first_error = None;
     while let Some(step) = walker.step()? {
         let read = match step {
@@ -304,25 +304,31 @@ impl Entry<'_> {
 /// Calls `visit` for `top` and everything below it, and for a directory after its contents.
 ///
 /// An entry that vanishes is left out, and so is a directory that is replaced by another type of file. Any other error
-/// ends the walk, and names the entry. A tree may have `MAX_DEPTH` levels of directories.
+/// ends the walk, and names the entry. The tree may have any depth.
 pub fn visit_bottom_up(top: &Path, visit: &mut dyn FnMut(&Entry<'_>) -> io::Result<()>) -> io::Result<()> {
-    let (mut walker, top_name) = Walker::above(top)?;
+    let (walker, top_name) = Walker::above(top)?;
+    let mut walker = walker.with_max_open_parents(MAX_OPEN_PARENTS);
+    walker.postpone(&top_name);
     // The status of each directory that was entered and not yet left.
     let mut entered: Vec<Statx> = Vec::new();
-    let mut next = Some(Step::Entry(top_name));
-    while let Some(step) = next {
+    while let Some(step) = walker.step()? {
         let due = match step {
-            Step::Entry(name) => status_or_enter(&mut walker, &name, &mut entered)?.map(|stat| (name, stat)),
+            Step::Entry(name) => match full_status(&walker, &name)? {
+                Some(stat) if kind_of(&stat) == FileType::Directory => {
+                    walker.postpone(&name);
+                    None
+                }
+                found => found.map(|stat| (name, stat)),
+            },
+            Step::Postponed(name) => status_or_enter(&mut walker, &name, &mut entered)?.map(|stat| (name, stat)),
             Step::Left(name) => entered.pop().map(|stat| (name, stat)),
             Step::Unreadable(errno) => return Err(at_path(walker.path(), &errno.into())),
-            Step::Postponed(_) => unreachable!("this walk postpones nothing"),
         };
         if let Some((name, stat)) = due {
             let path = walker.path_of(&name);
             let entry = Entry { dir: walker.dir(), name: &name, path: &path, stat };
             visit(&entry).map_err(|error| at_path(&path, &error))?;
         }
-        next = walker.step()?;
     }
     Ok(())
 }
@@ -330,16 +336,9 @@ pub fn visit_bottom_up(top: &Path, visit: &mut dyn FnMut(&Entry<'_>) -> io::Resu
 /// Returns the status of an entry that is no directory. Enters a directory instead, and adds its status to `entered`.
 /// Returns `None` for a directory, and for an entry that has vanished.
 fn status_or_enter(walker: &mut Walker, name: &CStr, entered: &mut Vec<Statx>) -> io::Result<Option<Statx>> {
-    let stat = match statx(walker.dir(), name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS) {
-        Ok(stat) => stat,
-        Err(Errno::NOENT) => return Ok(None),
-        Err(errno) => return Err(at_path(&walker.path_of(name), &errno.into())),
-    };
+    let Some(stat) = full_status(walker, name)? else { return Ok(None) };
     if kind_of(&stat) != FileType::Directory {
         return Ok(Some(stat));
-    }
-    if entered.len() == MAX_DEPTH {
-        return Err(io::Error::other(format!("it has more than {MAX_DEPTH} levels of directories")));
     }
     match walker.open_and_enter(name) {
         Ok(()) => entered.push(stat),
@@ -347,6 +346,15 @@ fn status_or_enter(walker: &mut Walker, name: &CStr, entered: &mut Vec<Statx>) -
         Err(error) => return Err(at_path(&walker.path_of(name), &error)),
     }
     Ok(None)
+}
+
+/// Returns the status of an entry, or `None` if the entry has vanished.
+fn full_status(walker: &Walker, name: &CStr) -> io::Result<Option<Statx>> {
+    match statx(walker.dir(), name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS) {
+        Ok(stat) => Ok(Some(stat)),
+        Err(Errno::NOENT) => Ok(None),
+        Err(errno) => Err(at_path(&walker.path_of(name), &errno.into())),
+    }
 }
 
 /// Returns the mount id of a descriptor. statx(2) has it since Linux 5.8.
@@ -463,10 +471,9 @@ fn at_path(path: &Path, error: &io::Error) -> io::Error {
 
 /// The flags that open a file without needing any permission on it.
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
-/// The most levels of directories in `visit_bottom_up`, which keeps a descriptor open for each.
-const MAX_DEPTH: usize = 200;
-/// How many parents `scan` keeps open. In a tree that is no deeper, a directory that is moved does not end the scan.
-const SCAN_OPEN_PARENTS: usize = 32;
+/// How many parents `scan` and `visit_bottom_up` keep open. In a tree that is no deeper, a directory that is moved does
+/// not end the walk.
+const MAX_OPEN_PARENTS: usize = 32;
 
 #[cfg(test)]
 mod tests;

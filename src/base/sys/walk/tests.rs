@@ -171,14 +171,22 @@ fn a_walker_whose_directory_was_moved_does_not_return_to_another_parent() {
 }
 
 #[test]
-fn a_bottom_up_walk_has_a_limit_of_depth() {
+fn a_bottom_up_walk_reaches_any_depth_and_every_branch_there() {
     let tree = Fixture::with(&[]);
-    tree.nest(MAX_DEPTH - 1);
-    assert_eq!(tree.bottom_up().unwrap().len(), MAX_DEPTH);
+    tree.nest(1500);
+    let fork = format!("top{}", "/deep".repeat(2 * MAX_OPEN_PARENTS));
+    fs::create_dir(tree.path(&format!("{fork}/branch"))).unwrap();
+    fs::write(tree.path(&format!("{fork}/branch/file")), "").unwrap();
 
-    let tree = Fixture::with(&[]);
-    tree.nest(MAX_DEPTH);
-    assert_eq!(tree.bottom_up().unwrap_err().to_string(), "it has more than 200 levels of directories");
+    let paths = tree.bottom_up().unwrap();
+
+    assert_eq!(paths.len(), 1503);
+    let position = |path: &str| paths.iter().position(|visited| visited == path).unwrap();
+    assert!(position(&format!("{fork}/branch/file")) < position(&format!("{fork}/branch")));
+    assert!(position(&format!("{fork}/branch")) < position(&fork));
+    assert!(position(&format!("top{}", "/deep".repeat(1500))) < position(&fork));
+    assert_eq!(position("top"), 1502);
+    crate::sys::tree::remove(&tree.path("top")).unwrap();
 }
 
 #[test]
@@ -188,7 +196,7 @@ fn a_scan_reaches_any_depth_with_few_descriptors() {
     let mut directories = 0;
     scan(&tree.path("top"), |walker, name| {
         let open_parents = walker.parents.iter().filter(|parent| matches!(parent.directory, ParentDirectory::Open(_)));
-        assert!(open_parents.count() <= SCAN_OPEN_PARENTS);
+        assert!(open_parents.count() <= MAX_OPEN_PARENTS);
         directories += 1;
         walker.postpone(name);
         Ok(())
