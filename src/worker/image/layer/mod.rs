@@ -100,6 +100,10 @@ impl<'a> Layer<'a> {
     fn add(&mut self, entry: &Entry, archive: &mut Archive<impl BufRead>, last: &mut Option<Parent>) -> io::Result<()> {
         self.count_entry()?;
         let path = clean(&entry.path)?;
+        let levels = path.iter().count();
+        if levels > MAX_LEVELS {
+            return Err(invalid(&format!("the path has {levels} levels, and the limit is {MAX_LEVELS}")));
+        }
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
         // Bookkeeping of AUFS, in old images.
         if parent.as_os_str().as_bytes().starts_with(b".wh..wh.") {
@@ -226,7 +230,9 @@ impl<'a> Layer<'a> {
         if fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|it| !is_whiteout(&it)) {
             return Err(invalid("a parent is neither a directory nor a link to one in its archive"));
         }
-        let below = find_dir([&self.root].into_iter().chain(&self.lowers), path);
+        // The search costs a system call for each level, and the paths of a volume have no limit of depth.
+        let below =
+            if self.lowers.is_empty() { None } else { find_dir([&self.root].into_iter().chain(&self.lowers), path) };
         let dir = make_dir(parent, name)?;
         let Some(below) = below.map(File::from) else {
             let uid = rustix::process::geteuid();
@@ -384,6 +390,10 @@ fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const MAX_ENTRIES: u64 = 4_000_000;
+/// The most names in a path of a layer. Each implied directory is looked up from the root, so the work grows with the
+/// square of the depth. The limit admits the `confdir3/confdir3/…` that gnulib's test of `getcwd` can leave behind, of
+/// which 455 levels fit into a path.
+const MAX_LEVELS: usize = 512;
 /// About what an entry takes on disk beside its content.
 const ENTRY_BYTES: u64 = 4096;
 const WRITE_BACK_BYTES: u64 = 2 << 20;

@@ -204,3 +204,14 @@ fn a_full_disk_is_still_known_after_the_reply_of_a_helper() {
         PullError::Local("cannot unpack it: Permission denied".to_owned())
     );
 }
+
+#[test]
+fn a_path_in_a_layer_has_at_most_512_levels() {
+    let Some(mut stack) = Stack::new() else { return };
+    let path_of = |levels: usize| format!("{}file", "d/".repeat(levels - 1));
+    let entries = |levels: usize| [pax(&[("path", path_of(levels).as_bytes())]), file("short", "x")];
+    assert_fails(stack.add(&entries(513)), &["the path has 513 levels, and the limit is 512"]);
+    let root = stack.add(&entries(512)).unwrap();
+    assert_eq!(fs::read(root.join(path_of(512))).unwrap(), b"x");
+    skep_base::sys::tree::remove(&root).unwrap();
+}

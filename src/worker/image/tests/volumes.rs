@@ -161,3 +161,14 @@ fn an_imported_archive_stays_in_its_volume_and_gets_no_devices() {
     assert_eq!((summary.skipped_devices, summary.skipped_attributes), (1, 1));
     assert!(target.path().join("a").exists() && !target.path().join("disk").exists());
 }
+
+#[test]
+fn a_volume_may_be_deeper_than_a_layer() {
+    let path = format!("{}file", "d/".repeat(600));
+    let archive = [pax(&[("path", path.as_bytes())]), file("short", "x"), END.to_vec()].concat();
+    let dir = tempdir().unwrap();
+    let is_trusted = false;
+    unpack_volume(&archive[..], dir.path(), is_trusted).unwrap();
+    assert_eq!(fs::read(dir.path().join(&path)).unwrap(), b"x");
+    skep_base::sys::tree::remove(&dir.path().join("d")).unwrap();
+}
