@@ -1,5 +1,6 @@
 //! Completes the description of a container from its image, by Docker's rules. No I/O.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use crate::executor::health::HealthCheck;
 use crate::executor::ignored::Ignored;
 use crate::executor::spec::DEFAULT_PATH;
 use skep_base::image::config::ImageConfig;
+use skep_base::sys::order::Order as _;
 use skep_base::types::ObjectId;
 use skep_base::types::object::{ContainerSpec, Driver, Mount, MountKind};
 use skep_base::types::workload::docker_socket::clean;
@@ -48,7 +50,7 @@ pub fn apply(
     let standard = [format!("PATH={DEFAULT_PATH}"), format!("HOSTNAME={}", own.hostname)];
     let standard = standard.into_iter().chain(own.tty.then(|| "TERM=xterm".to_owned()));
     own.env = environment(standard.chain(image.env.clone()).chain(own.env));
-    own.labels = image.labels.clone().into_iter().chain(own.labels).collect();
+    own.labels = inherited_labels(image, ignored).into_iter().chain(own.labels).collect();
     if image.volumes.len() > MAX_VOLUMES {
         bail!("the image declares {} volumes, and the limit is {MAX_VOLUMES}", image.volumes.len());
     }
@@ -73,6 +75,27 @@ pub fn apply(
     }
     ignored.add(has_reserved, "a VOLUME of the image", "only the service may mount at / or in /dev, /proc and /sys");
     Ok(own)
+}
+
+/// Returns the labels that a container takes from its image: all of them, or else the smallest that fit the limits.
+///
+/// The image is not refused, because its program needs no label, and a service that already runs it must restart.
+fn inherited_labels(image: &ImageConfig, ignored: &mut Ignored) -> BTreeMap<String, String> {
+    let mut by_size: Vec<(&String, &String)> = image.labels.iter().collect();
+    by_size.order_by_key(|(key, value)| key.len() + value.len());
+    let mut labels = BTreeMap::new();
+    let mut bytes = 0;
+    for (key, value) in by_size {
+        bytes += key.len() + value.len();
+        if bytes > MAX_LABEL_BYTES || labels.len() == MAX_LABELS {
+            let why =
+                format!("a container takes at most {MAX_LABELS} labels and {} MiB from it", MAX_LABEL_BYTES >> 20);
+            ignored.add(true, "a label of the image", &why);
+            break;
+        }
+        labels.insert(key.clone(), value.clone());
+    }
+    labels
 }
 
 /// The runtime's work for a probe counts against no limit of the task, so only the service may ask for frequent ones.
@@ -111,6 +134,10 @@ pub fn container_id(task: ObjectId) -> String {
 
 /// Each may become a copy of most of the image.
 const MAX_VOLUMES: usize = 32;
+/// The daemon, the shim and the events hold a copy of each container's labels. Buildpacks store their metadata in labels,
+/// so the limit is far above that of a service's own labels.
+const MAX_LABEL_BYTES: usize = 1 << 20;
+const MAX_LABELS: usize = 1000;
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -141,6 +168,23 @@ mod tests {
         assert_eq!(check(&["data", "/devices"]).unwrap(), (2, 0));
         assert_eq!(check(&["/", "dev", "/a/../../proc/", "/sys/fs/cgroup", "/dev/pts"]).unwrap(), (0, 1));
         assert!(check(&["/data"; 33]).unwrap_err().to_string().contains("declares 33 volumes"));
+    }
+
+    #[test]
+    fn an_image_with_too_many_labels_runs_without_the_largest() {
+        let check = |value_sizes: &[usize]| {
+            let mut image = image();
+            for (number, size) in value_sizes.iter().enumerate() {
+                image.labels.insert(number.to_string(), "x".repeat(*size));
+            }
+            let mut ignored = Ignored(Vec::new());
+            let labels = apply(Description::default(), &image, "h", &mut ignored).unwrap().labels;
+            (labels.len(), ignored.0.concat().contains("at most 1000 labels and 1 MiB"))
+        };
+        assert_eq!(check(&[600_000, 300_000, 10]), (3, false));
+        assert_eq!(check(&[7_000_000, 300_000, 10]), (2, true));
+        assert_eq!(check(&[1; 1000]), (1000, false));
+        assert_eq!(check(&[1; 1001]), (1000, true));
     }
 
     #[test]
