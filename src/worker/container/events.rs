@@ -1,6 +1,7 @@
 //! The recent events of the node's containers, by Docker's names.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::executor::status::{ContainerEvent, Status};
 use crate::oci::bundle::Plan;
@@ -23,17 +24,34 @@ impl Events {
         }
     }
 
-    pub fn add(&mut self, plan: &Plan, action: &str, detail: Option<(&str, String)>) {
-        let own = [("image", plan.description.image.clone()), ("name", plan.name.clone())].into_iter().chain(detail);
-        let mut attributes = plan.description.labels.clone();
-        attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
+    pub fn add(&mut self, plan: &Plan, action: &str, detail: Option<(&'static str, String)>) {
+        self.push(&plan.container_id, action, detail, || {
+            let mut attributes = plan.description.labels.clone();
+            attributes.insert("image".to_owned(), plan.description.image.clone());
+            attributes.insert("name".to_owned(), plan.name.clone());
+            attributes
+        });
+    }
+
+    /// Adds an event. It shares the attributes of the container's earlier events, because an image's labels can be large.
+    fn push(
+        &mut self,
+        container: &str,
+        action: &str,
+        detail: Option<(&'static str, String)>,
+        new_attributes: impl FnOnce() -> BTreeMap<String, String>,
+    ) {
+        let attributes = match self.0.iter().rfind(|event| event.container == container) {
+            Some(earlier) => Arc::clone(&earlier.attributes),
+            None => Arc::new(new_attributes()),
+        };
         let number = self.0.back().map_or(0, |last| last.number) + 1;
         if self.0.len() == KEPT_EVENTS {
             self.0.pop_front();
         }
-        let container = plan.container_id.clone();
+        let container = container.to_owned();
         let action = action.to_owned();
-        self.0.push_back(ContainerEvent { number, time_ms: wall_ms(), container, action, attributes });
+        self.0.push_back(ContainerEvent { number, time_ms: wall_ms(), container, action, attributes, detail });
     }
 
     pub fn after(&self, number: u64) -> Vec<ContainerEvent> {
@@ -68,6 +86,21 @@ const KEPT_EVENTS: usize = 512;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_events_of_a_container_share_its_labels_and_keep_their_own_detail() {
+        let labels = || BTreeMap::from([("team".to_owned(), "a".to_owned())]);
+        let mut events = Events::default();
+        events.push("one", "start", None, labels);
+        events.push("two", "start", None, BTreeMap::new);
+        events.push("one", "die", Some(("exitCode", "3".to_owned())), labels);
+
+        let kept = events.after(0);
+
+        assert!(Arc::ptr_eq(&kept[0].attributes, &kept[2].attributes));
+        let shown: Vec<String> = kept.iter().map(|event| format!("{:?}", event.all_attributes())).collect();
+        assert_eq!(shown, [r#"{"team": "a"}"#, "{}", r#"{"exitCode": "3", "team": "a"}"#]);
+    }
 
     #[test]
     fn a_change_of_status_gives_each_event_once() {

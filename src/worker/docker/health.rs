@@ -75,7 +75,7 @@ impl HealthStatus {
 impl HealthEvents {
     /// Blocks while the engine is asked for the attributes. If it does not answer, the event has none.
     pub fn add(&self, engine: &Engine, container: &str, status: HealthStatus) {
-        let mut attributes = BTreeMap::new();
+        let mut attributes: BTreeMap<String, String> = BTreeMap::new();
         if let Ok(Some(mut found)) = engine.inspect_json(container) {
             attributes = serde_json::from_value(found["Config"]["Labels"].take()).unwrap_or_default();
             attributes.insert("image".to_owned(), text(&found["Config"]["Image"]));
@@ -91,7 +91,8 @@ impl HealthEvents {
             time_ms: wall_ms(),
             container: container.to_owned(),
             action: format!("health_status: {}", status.name()),
-            attributes,
+            attributes: attributes.into(),
+            detail: None,
         });
     }
 

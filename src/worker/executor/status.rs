@@ -1,6 +1,7 @@
 //! The status of a task as executors keep it in their records, and the events of its container.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +79,19 @@ pub struct ContainerEvent {
     pub container: String,
     /// As Docker names it, such as `start` or `health_status: healthy`.
     pub action: String,
-    /// The container's labels, with its `name` and `image`.
-    pub attributes: BTreeMap<String, String>,
+    /// The container's labels, with its `name` and `image`. The events of one container may share them.
+    pub attributes: Arc<BTreeMap<String, String>>,
+    /// An attribute of this event alone, such as `exitCode`.
+    pub detail: Option<(&'static str, String)>,
+}
+
+impl ContainerEvent {
+    /// Returns the attributes as Docker shows them, which include the detail.
+    pub fn all_attributes(&self) -> BTreeMap<String, String> {
+        let mut all = BTreeMap::clone(&self.attributes);
+        if let Some((key, value)) = &self.detail {
+            all.insert((*key).to_owned(), value.clone());
+        }
+        all
+    }
 }

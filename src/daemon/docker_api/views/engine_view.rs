@@ -204,7 +204,7 @@ pub fn container_event(event: &ContainerEvent) -> Value {
         "from": event.attributes.get("image"),
         "Type": "container",
         "Action": action,
-        "Actor": { "ID": event.container, "Attributes": event.attributes },
+        "Actor": { "ID": event.container, "Attributes": event.all_attributes() },
         "scope": "local",
         "time": event.time_ms / 1000,
         "timeNano": event.time_ms.saturating_mul(1_000_000),

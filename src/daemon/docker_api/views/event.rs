@@ -92,7 +92,7 @@ pub fn matches_container(event: &ContainerEvent, filters: &Filters) -> bool {
     filters.allows_exactly("type", "container")
         && filters.allows("event", |wanted| action.split(':').next() == Some(wanted) || wanted == action)
         && filters.allows("image", |wanted| wanted == image || wanted == untagged)
-        && filters.allows_labels("label", &event.attributes)
+        && filters.allows_labels("label", &event.all_attributes())
         && NAME_FILTERS.iter().all(|key| *key == "image" || filters.allows(key, is_named))
 }
 
@@ -136,7 +136,8 @@ mod tests {
             time_ms: 0,
             container: "c0ffee".to_owned(),
             action: "health_status: healthy".to_owned(),
-            attributes: attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            attributes: std::sync::Arc::new(attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            detail: None,
         };
         for (key, accepted, refused) in [
             ("type", "container", "service"),
