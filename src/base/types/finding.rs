@@ -80,6 +80,8 @@ pub enum FindingKey {
     Lead,
     /// The room in all maps together.
     Maps,
+    /// The room for secrets, configs, services, extensions and tokens.
+    Store,
     /// The keys of all users.
     UserKeys,
     /// The schedule of a job.
@@ -252,6 +254,8 @@ pub enum Cause {
     DiskFull,
     DiskNearlyFull,
     MapsNearlyFull,
+    /// The secrets and configs, the services, the extensions or the tokens are near the limit of their total size.
+    StoreNearlyFull,
     /// A volume has lost data, and nobody has confirmed that.
     DataLoss,
     Backup,
@@ -423,6 +427,7 @@ impl FindingKey {
                 Self::Repository,
                 Self::Lead,
                 Self::Maps,
+                Self::Store,
                 Self::UserKeys,
                 Self::UnpinnedVolumes,
                 Self::OlderServices,
@@ -480,6 +485,7 @@ impl fmt::Display for FindingKey {
             Self::Lag(node) => write!(f, "lag/{node}"),
             Self::Lead => f.write_str("lead"),
             Self::Maps => f.write_str("maps"),
+            Self::Store => f.write_str("store"),
             Self::UserKeys => f.write_str("user-keys"),
             Self::Schedule(job) => write!(f, "schedule/{job}"),
             Self::Service(service) => write!(f, "service/{service}"),
@@ -564,7 +570,8 @@ impl Cause {
             Self::JobFailed | Self::RunsMissed => AlertKind::JobFailed,
             Self::NodeCheck | Self::KeyExpires | Self::GraceEnds | Self::UnpinnedVolume => AlertKind::Maintenance,
             Self::OlderService => AlertKind::Maintenance,
-            Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull | Self::MapsNearlyFull => AlertKind::DiskFull,
+            Self::NoRoom | Self::DiskFull | Self::DiskNearlyFull => AlertKind::DiskFull,
+            Self::MapsNearlyFull | Self::StoreNearlyFull => AlertKind::DiskFull,
             Self::DataLoss | Self::Backup | Self::SlowBackup | Self::UntriedBackup | Self::UnusedRecipe => {
                 AlertKind::Backup
             }
@@ -654,6 +661,7 @@ mod tests {
             (FindingKey::Lag(node), "lag/ID"),
             (FindingKey::Lead, "lead"),
             (FindingKey::Maps, "maps"),
+            (FindingKey::Store, "store"),
             (FindingKey::UserKeys, "user-keys"),
             (FindingKey::Schedule(id), "schedule/ID"),
             (FindingKey::Service(id), "service/ID"),

@@ -159,7 +159,7 @@ pub fn needed(all: &[StoredData], services: &[Service]) -> BTreeSet<ObjectId> {
 }
 
 /// The label that a later version has. Its value is the name of the first version: `db` for `db.v2`.
-pub const VERSION_OF_LABEL: &str = "skep.stack.version-of";
+pub const VERSION_OF_LABEL: &str = skep_manager::control::room::VERSION_OF_LABEL;
 /// The label that marks a version, such as `db.v3`, as the one to give to services that ask for `db`.
 pub const FOLLOWED_LABEL: &str = "skep.stack.followed";
 const MAX_DATA_NAME_LENGTH: usize = 64;

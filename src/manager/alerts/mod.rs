@@ -20,11 +20,11 @@ mod ledger;
 mod rules;
 
 use crate::backup::is_on_standby;
-use crate::control::findings;
 use crate::control::findings::round::{Round, Timers, tick_ms};
 use crate::control::findings::tracker::ServiceTracker;
 #[cfg(any(test, feature = "testing"))]
 pub use crate::control::findings::tracker::take_reads;
+use crate::control::{findings, room};
 use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::{maps, records};
 use skep_base::types::alert::{self, Alert, AlertSettings};
@@ -42,8 +42,8 @@ pub struct Alerts {
     last_round_ms: Option<u64>,
     /// The steady time at which the next round is due. `None` means that no round is needed until the store changes.
     round_due_ms: Option<u64>,
-    /// Whether the maps may have been nearly full in the last round.
-    were_maps_large: bool,
+    /// Whether the maps or another total may have been nearly full in the last round.
+    was_short_of_room: bool,
 }
 
 impl Controller for Alerts {
@@ -73,7 +73,7 @@ impl Controller for Alerts {
     }
 
     fn store_moved(&mut self, state: &State) {
-        if self.were_maps_large || maps::may_be_nearly_full(state) {
+        if self.was_short_of_room || may_be_short_of_room(state) {
             self.round_due_ms = Some(0);
         }
     }
@@ -103,7 +103,7 @@ impl Controller for Alerts {
             return;
         }
         self.last_round_ms = Some(now_ms);
-        self.were_maps_large = maps::may_be_nearly_full(state);
+        self.was_short_of_room = may_be_short_of_room(state);
         findings::judge(&mut round, &mut self.tracker);
         ledger::write(&mut round, batch);
         self.timers = Some(round.timers);
@@ -123,6 +123,11 @@ impl Controller for Alerts {
         let next_tick_ms = self.last_round_ms.map_or(0, |last_ms| last_ms + tick_ms(self.after_ms));
         Some(round_due_ms.max(next_tick_ms))
     }
+}
+
+/// Whether a write to a map, a secret or a config could change a finding. No `Changed` announces such a write.
+fn may_be_short_of_room(state: &State) -> bool {
+    maps::may_be_nearly_full(state) || room::is_any_nearly_full(state)
 }
 
 /// Returns the open alerts, the gravest first.

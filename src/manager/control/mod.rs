@@ -57,6 +57,7 @@ pub mod redact;
 mod refusal;
 mod repeat;
 mod report;
+pub mod room;
 mod rotate;
 pub mod scope;
 mod tokens;

@@ -19,7 +19,7 @@ use skep_transport::net::requests::Step;
 use super::Feed;
 use super::cluster::{self, NewSettings};
 use super::scope::Scope;
-use super::{encode, nodes, refusal, repeat, rotate, tokens, validate};
+use super::{encode, nodes, refusal, repeat, room, rotate, tokens, validate};
 use crate::encryption;
 use skep_base::types::access::Principal;
 
@@ -83,7 +83,7 @@ pub fn decide_write(
         // Deciding the request again could apply it twice.
         return Decision::Remembered(Outcome::Forgotten);
     }
-    Decision::Step(match operations(state, request, now_ms, reachable) {
+    Decision::Step(match admitted_operations(state, request, now_ms, reachable) {
         Ok(operations) => {
             Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
         }
@@ -105,6 +105,18 @@ pub(super) fn ended(store: &Store, request: &WriteRequest, outcome: &Outcome) ->
         Outcome::Refused(refused) => Step::Refuse(store.view(|state| in_words(state, &request.write, refused))),
         Outcome::Forgotten => Step::Refuse(refusal::forgotten()),
     }
+}
+
+/// Returns the operations of a write, if the swarm has room for what they create.
+fn admitted_operations(
+    state: &State,
+    request: &WriteRequest,
+    now_ms: u64,
+    reachable: &[NodeId],
+) -> Result<Vec<Operation>, Reject> {
+    let operations = operations(state, request, now_ms, reachable)?;
+    room::check(state, &operations).map_err(Reject::Precondition)?;
+    Ok(operations)
 }
 
 /// Validates a write against `state`, and returns the operations that carry it out.

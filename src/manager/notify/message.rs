@@ -359,6 +359,7 @@ fn describe_end(alert: &Alert) -> String {
         Cause::ManagerMended => format!("{name} has kept its log for a day"),
         Cause::LeadWithoutWork => "the leader has work again".to_owned(),
         Cause::MapsNearlyFull => "the maps have room again".to_owned(),
+        Cause::StoreNearlyFull => "the swarm's store has room again".to_owned(),
         Cause::MajorityLost => format!("{name} has a leader again"),
         Cause::NoRoom => "the swarm can store changes again".to_owned(),
         Cause::EntryFault => format!("{name} serves its sites again"),

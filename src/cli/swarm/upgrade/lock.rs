@@ -96,6 +96,6 @@ fn find(context: &mut CommandContext) -> Result<Option<Object>, Failure> {
     Ok(context.client.list(Kind::Config, &filter, false, context.timeout)?.pop())
 }
 
-const NAME: &str = "skep-cluster-upgrade";
+const NAME: &str = skep_manager::control::room::UPGRADE_LOCK;
 const HOLDER: &str = "manager";
 const LOCK_FILE: &str = "/run/skep-upgrade.lock";

@@ -42,6 +42,7 @@ mod network;
 mod nodes;
 mod notices;
 mod older;
+mod room;
 pub mod round;
 mod schedules;
 mod services;
@@ -84,6 +85,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     schedules::judge(round, &troubles);
     lag::judge(round);
     maps::judge(round);
+    room::judge(round);
     images::judge_spares(round);
     judge_receivers(round);
     flapping::judge(round);

@@ -501,3 +501,33 @@ fn an_unreadable_request_is_refused() {
         }
     }
 }
+
+#[test]
+fn a_swarm_over_a_total_refuses_more_reports_that_and_can_shrink() {
+    let mut swarm = Harness::ready();
+    swarm.set_cluster(|cluster| cluster.spec.raft.profile = Profile::Sdcard);
+    let summaries = |swarm: &Harness| {
+        let mut found = swarm.view(|state| findings::read(state, NOW_MS)).findings;
+        found.retain(|it| it.cause == skep_base::types::finding::Cause::StoreNearlyFull);
+        found.into_iter().map(|it| it.summary).collect::<Vec<String>>()
+    };
+    // These are stored without a check, as by a release that had no limit.
+    for number in 1..=5 {
+        let annotations = Annotations { name: format!("old-{number}"), ..Annotations::default() };
+        let description = "x".repeat(1_000_000);
+        let old = object::Extension { id: ObjectId(number), meta: object::Meta::default(), annotations, description };
+        assert!(matches!(swarm.apply(vec![Operation::Create(old.into())]), Outcome::Committed(_)));
+    }
+
+    let refusal = verdict(&swarm.write(extension("new")));
+    assert!(refusal.starts_with("FailedPrecondition: there is no room for another extension"), "{refusal}");
+    assert!(refusal.ends_with("their limit is 4MiB"), "{refusal}");
+    assert_eq!(summaries(&swarm), ["the extensions use more than 80 % of their 4MiB"]);
+    swarm.create_config("of-another-total");
+
+    for name in ["old-1", "old-2"] {
+        swarm.write(Write::Remove { kind: Kind::Extension, object: name.to_owned(), if_version: None }).unwrap();
+    }
+    swarm.write(extension("new")).unwrap();
+    assert!(summaries(&swarm).is_empty());
+}

@@ -1,7 +1,7 @@
 //! Writes of services, and the settings and templates that only services need.
 
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
-use super::super::{encode, refusal, validate as validate_data};
+use super::super::{encode, refusal, room, validate as validate_data};
 use super::{guarded, login, networks, transfers, validate};
 use crate::allocator::{allocate_ports, check_fixed_addresses, set_default_pool};
 use crate::control::scope::Scope;
@@ -155,6 +155,7 @@ fn operations(
     let scope = Scope::of(state, by).map_err(Reject::Precondition)?;
     let mut admission = Scope::admit(scope, state, &request.write).map_err(Reject::Precondition)?;
     let own = permitted_operations(state, request, by, now_ms)?;
+    room::check(state, &own).map_err(Reject::Precondition)?;
     if admission.is_empty() {
         return Ok(own);
     }
