@@ -274,7 +274,9 @@ fn watch(context: &mut CommandContext, keys: Keys<'_>) -> Ended {
     let deadline = context.is_limited.then(|| monotonic() + context.timeout);
     let mut watch = context.client.watch_map(keys.map, keys.prefix, context.stale, context.timeout)?;
     loop {
-        for line in watch.next_lines(monotonic() + READER_PERIOD, || context.client.is_current(keys.map))? {
+        for line in
+            watch.next_lines(monotonic() + READER_PERIOD, || context.client.check_is_current(keys.map).is_ok())?
+        {
             show(&context.ui, &line)?;
         }
         let (Written::Yes, true) = (context.ui.flush()?, context.ui.is_read()) else { return DONE };

@@ -31,11 +31,12 @@ use crate::records::{self, Limit, Rules};
 use skep_base::sys::flaws::{self, Flaw};
 use skep_base::types::access::Permission;
 use skep_base::types::duration::short_duration;
-use skep_base::types::object::{NodeState, Task, TaskState};
+use skep_base::types::labels::EXCLUSIVE;
+use skep_base::types::object::{NodeState, ServiceMode, Task, TaskState};
 use skep_base::types::record::Record as _;
 use skep_base::types::workload::MAX_DESIRED_TASKS;
 use skep_base::types::workload::exclusive::{FormerPermits, Holder, LEVEL, wait_ms};
-use skep_base::types::{Kind, Operation, Selector};
+use skep_base::types::{Kind, Object, Operation, Selector};
 use skep_consensus::store::{ERA, State};
 
 /// What keeps a task from starting.
@@ -85,10 +86,13 @@ pub fn has_holders(state: &State) -> bool {
 /// Returns what a task must wait for before it is told to start. A task without the label waits for a holder too.
 pub fn wait_of<'a>(state: &'a State, task: &Task) -> Option<Wait<'a>> {
     let name = &task.service_annotations.name;
-    // The slots of jobs and of global services are not those of a replicated service that had their name.
-    let holder = match task.is_global() || task.job_iteration.is_some() && !task.is_one_off() {
-        true => records::list::<Holder>(state).find(|holder| holder.service.eq_ignore_ascii_case(name)),
-        false => holder(state, task),
+    // A single replica may have another slot than the one before it had, and the slots of jobs and of global services are no
+    // successors of a replicated service's.
+    let mode = task.service_id.and_then(|id| state.service(id)).map(|service| service.spec.mode);
+    let is_one_of_many = matches!(mode, Some(ServiceMode::Replicated { replicas: 2.. }));
+    let holder = match is_one_of_many {
+        true => holder(state, task),
+        false => records::list::<Holder>(state).find(|holder| holder.service.eq_ignore_ascii_case(name)),
     };
     if let Some(holder) = holder {
         return Some(Wait::Holder(holder));
@@ -99,9 +103,17 @@ pub fn wait_of<'a>(state: &'a State, task: &Task) -> Option<Wait<'a>> {
     }
     let of_slot = state.tasks(Selector::Slot(task.owner_id()?, task.slot));
     let of_removed_namesake = state.tasks(Selector::DesiredState(TaskState::Remove)).filter(|other| {
-        other.owner_id() != task.owner_id() && other.service_annotations.name.eq_ignore_ascii_case(name)
+        let is_sibling = is_one_of_many && other.owner_id() == task.owner_id();
+        !is_sibling && other.service_annotations.name.eq_ignore_ascii_case(name)
     });
     of_slot.chain(of_removed_namesake).find(|other| may_run_unguarded(state, other)).map(Wait::Unguarded)
+}
+
+/// Returns whether a task is from before its service's label, so that the swarm must not stop waiting for its end.
+pub fn is_awaited(state: &State, task: &Task) -> bool {
+    let service = state.by_name(Kind::Service, &task.service_annotations.name).map(|stored| &stored.object);
+    matches!(service, Some(Object::Service(it)) if it.spec.annotations.labels.contains_key(EXCLUSIVE.key))
+        && !task.is_exclusive()
 }
 
 /// Returns the operations that make an exclusive task its slot's holder. They fail if the slot has one by then.

@@ -82,7 +82,11 @@ fn reconcile(clock: &Clock, state: &State, id: NodeId, batch: &mut Batch) -> Opt
                 orphan(clock, task, "its node no longer has the executor", batch);
             }
             // A task that is still wanted belongs to a service that waits for the node.
-            Some(_) if !task.is_wanted() && orphaned_at_ms.is_some_and(|at_ms| at_ms <= now_ms) => {
+            Some(_)
+                if !task.is_wanted()
+                    && orphaned_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
+                    && !crate::exclusive::is_awaited(state, task) =>
+            {
                 orphan(clock, task, "its node has been down for a day", batch);
             }
             Some(node) if task.is_wanted() && !fits(node, &mut load, task) => {

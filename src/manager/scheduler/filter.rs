@@ -356,7 +356,7 @@ impl<'a> Obstacle<'a> {
             Self::Device(path) => format!("{lacks} the device {path}"),
             Self::NoInit => format!("{lacks} the package catatonit or tini, which init needs"),
             Self::Engine(label) => {
-                format!("{has} Docker or Podman, and {label} needs built-in containers (`--executor builtin`)")
+                format!("{has} Docker or Podman, and {label} needs built-in containers (`--containers builtin`)")
             }
             Self::NoTunnel(reason) => format!("cannot encrypt traffic ({reason})"),
             // A time that lies ahead is of another clock, and gives no age.

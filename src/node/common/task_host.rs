@@ -77,6 +77,8 @@ struct Uplink {
     fallback: Arc<Mutex<VecDeque<(NodeId, String)>>>,
     /// The swarm's managers, which the shim asks while the daemon is down.
     managers: Arc<Mutex<Vec<(NodeId, String)>>>,
+    /// That of the node's own manager, or of its session's, which the session has checked.
+    lineage: Arc<Mutex<Option<Lineage>>>,
 }
 
 impl TaskHost {
@@ -130,6 +132,7 @@ impl TaskHost {
             source: Arc::default(),
             fallback: Arc::default(),
             managers: Arc::default(),
+            lineage: Arc::default(),
         };
         let id = own.identity().node_id;
         let hostname = description.hostname.clone();
@@ -350,14 +353,21 @@ impl Connector for Uplink {
 
     fn connect(&self) -> Result<Client, Status> {
         let source = self.lock().clone().ok_or_else(no_manager)?;
-        let ((manager, addr), hello) = match source {
+        let client = match source {
             Source::Local(socket) => match self.next_fallback() {
-                Some(peer) => (peer, non_member_hello(&self.own.identity(), 0, 0, "")),
-                None => return Client::local(&socket, CONNECT_TIMEOUT).map_err(ClientError::into_status),
+                Some((peer, addr)) => {
+                    let hello = non_member_hello(&self.own.identity(), 0, 0, "");
+                    return self.connect_to(peer, &addr, hello, CONNECT_TIMEOUT);
+                }
+                None => Client::local(&socket, CONNECT_TIMEOUT).map_err(ClientError::into_status)?,
             },
-            Source::Session { link, hello } => (link.state().manager.ok_or_else(no_manager)?, *hello),
+            Source::Session { link, hello } => {
+                let (manager, addr) = link.state().manager.ok_or_else(no_manager)?;
+                self.connect_to(manager, &addr, *hello, CONNECT_TIMEOUT)?
+            }
         };
-        self.connect_to(manager, &addr, hello, CONNECT_TIMEOUT)
+        *lock(&self.lineage) = Some(client.hello().lineage);
+        Ok(client)
     }
 
     fn connect_after(&self, failed: Option<NodeId>, timeout: Duration) -> (Option<NodeId>, Result<Client, Status>) {
@@ -389,7 +399,11 @@ impl Connector for Uplink {
             }
             _ => self.connect_to(manager, &managers[&manager], hello, timeout),
         };
-        (Some(manager), client)
+        // Another manager may have been recovered by mistake, and would then take writes that the swarm never sees.
+        let is_ours = |client: &Client| {
+            Some(manager) == usual || lock(&self.lineage).is_none_or(|own| own == client.hello().lineage)
+        };
+        (Some(manager), client.and_then(|client| if is_ours(&client) { Ok(client) } else { Err(no_manager()) }))
     }
 
     fn instance(&self) -> Instance {

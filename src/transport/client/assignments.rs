@@ -238,7 +238,7 @@ fn call_deadline_ms(lease_ms: u64) -> u32 {
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const MAX_OPEN_REPORTS: usize = 8;
-/// A report has at most 32 KiB.
+/// A manager of 0.8.0 takes a report of at most 32 KiB.
 const MAX_FAILED_TASKS: usize = 1000;
 /// Large enough for the ingress ports of a service with the maximum number of ports and backends.
 const MAX_RECORD_BYTES: usize = 64 << 20;

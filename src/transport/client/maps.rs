@@ -115,10 +115,10 @@ impl Client {
         Ok(watch)
     }
 
-    /// Returns whether the manager reaches the majority and has all its changes. It is the probe of [`MapWatch::next_lines`].
+    /// Fails unless the manager reaches the majority and has all its changes. It is the probe of [`MapWatch::next_lines`].
     #[doc(hidden)]
-    pub fn is_current(&mut self, map: &str) -> bool {
-        self.catch_up(map, false, PROBE_PERIOD).is_ok()
+    pub fn check_is_current(&mut self, map: &str) -> Result<(), ClientError> {
+        self.catch_up(map, false, PROBE_PERIOD)
     }
 
     /// After this read the manager has every acknowledged write, unless the read is `stale`.

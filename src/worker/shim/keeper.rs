@@ -139,6 +139,10 @@ fn start(guard: &mut Option<Guard>) -> io::Result<Start> {
         let stdout = io::stdout().as_fd().try_clone_to_owned().context(failed)?;
         let stderr = io::stderr().as_fd().try_clone_to_owned().context(failed)?;
         let slot = Slot::open(dir, Role::Kept).context(failed)?;
+        // A stalled disk may have held the start up until the successor runs.
+        if guard.as_ref().is_some_and(Guard::has_expired) {
+            return Err(io::Error::other("the task's permit has ended"));
+        }
         Some(spawn::spawn(&argv, &environment, &record.cgroup, [stdout, stderr], Some(slot))?)
     };
     Ok(Start::Running(pid.and_then(Pid::from_raw).context("the runtime has named no process")?))

@@ -73,9 +73,12 @@ impl Layout {
         self.guards().join(task.to_string())
     }
 
-    pub fn guarded_tasks(&self) -> BTreeSet<ObjectId> {
-        let entries = std::fs::read_dir(self.guards()).into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    /// Returns `None` if the directory cannot be read now.
+    pub fn guarded_tasks(&self) -> Option<BTreeSet<ObjectId>> {
+        match std::fs::read_dir(self.guards()) {
+            Ok(entries) => Some(entries.flatten().filter_map(|it| it.file_name().to_str()?.parse().ok()).collect()),
+            Err(error) => (error.kind() == std::io::ErrorKind::NotFound).then(BTreeSet::new),
+        }
     }
 
     pub fn maps_inlet(&self) -> PathBuf {

@@ -10,7 +10,7 @@ use std::io::{self, IoSlice, IoSliceMut, Write as _};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,7 +96,13 @@ impl MapsSocket {
     fn is_of_task(&self, client: &UnixStream, roots: &[i32]) -> bool {
         let caller = credentials::of_peer(client).ok().and_then(|peer| peer.pid).map(i32::from);
         let mut ancestors = std::iter::successors(caller, |pid| procfs::stat(*pid).map(|stat| stat.parent));
-        let works_for_task = |pid| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|dir| dir == self.task_dir);
+        let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        // Another mount namespace can have a directory of the same name. The name comes first, because it needs no disk.
+        let works_for_task = |pid| {
+            let cwd = PathBuf::from(format!("/proc/{pid}/cwd"));
+            fs::read_link(&cwd).is_ok_and(|dir| dir == self.task_dir)
+                && inode(&cwd).is_some_and(|found| inode(&self.task_dir) == Some(found))
+        };
         ancestors.by_ref().take(MAX_ANCESTORS).any(|pid| roots.contains(&pid) || works_for_task(pid))
     }
 

@@ -117,7 +117,7 @@ impl Supervisor {
         }
         // A power cut may have left the socket of a guard, and not the record of its task.
         let layout = &supervisor.context.layout;
-        for id in &layout.guarded_tasks() - &supervisor.live {
+        for id in &layout.guarded_tasks().unwrap_or_default() - &supervisor.live {
             let _ = std::fs::remove_file(layout.guard(id));
         }
         supervisor.reap();

@@ -111,7 +111,7 @@ const REFRESH_PAUSE: Duration = Duration::from_secs(3600);
 const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(15);
 /// A failed pull may have downloaded much, and counts against the registry's rate limit.
 const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(6 * 3600);
-/// A report must stay below 32 KiB.
+/// A manager of 0.8.0 takes a report of at most 32 KiB.
 const MAX_REPORTED: usize = 32;
 
 #[cfg(test)]

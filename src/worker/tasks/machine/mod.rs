@@ -138,6 +138,8 @@ struct ExecutorState {
     inventory: Option<BTreeSet<ObjectId>>,
     /// It understands a request to restart a task in place.
     can_restart: bool,
+    /// Its tasks can be exclusive, and have a socket for maps.
+    runs_in_shim: bool,
 }
 
 impl ExecutorState {
@@ -247,7 +249,13 @@ impl Machine {
             node,
             executors: executors
                 .into_iter()
-                .map(|name| ExecutorState { name, readiness: None, inventory: None, can_restart: false })
+                .map(|name| ExecutorState {
+                    name,
+                    readiness: None,
+                    inventory: None,
+                    can_restart: false,
+                    runs_in_shim: false,
+                })
                 .collect(),
             tasks: BTreeMap::new(),
             files: BTreeMap::new(),
@@ -282,6 +290,14 @@ impl Machine {
             records: Records::default(),
             followers: Followers::default(),
         }
+    }
+
+    /// Says which executors run their tasks as children of the shim.
+    pub fn with_shim(mut self, executors: impl IntoIterator<Item = bool>) -> Self {
+        for (executor, runs_in_shim) in self.executors.iter_mut().zip(executors) {
+            executor.runs_in_shim = runs_in_shim;
+        }
+        self
     }
 
     /// Takes what [`Self::take_announced`] has last given to an earlier daemon of this boot.

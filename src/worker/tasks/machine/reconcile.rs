@@ -74,6 +74,10 @@ impl Machine {
             (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
                 let prepared = match &self.executors[executor].readiness {
                     Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
+                    // The node may have changed its runtime since the task was assigned.
+                    _ if (task.is_exclusive() || task.has_maps()) && !self.executors[executor].runs_in_shim => {
+                        Err("skep.exclusive and skep.maps need built-in containers, and the node has an engine".into())
+                    }
                     _ if task.is_exclusive() && fence.is_none() => return None,
                     // A container is announced after its pull.
                     _ if must_announce && assigned.executor == PROCESS_EXECUTOR => {

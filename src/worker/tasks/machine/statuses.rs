@@ -138,5 +138,5 @@ impl Machine {
 
 /// A status that the assignments do not show after this time is sent again.
 const REPEAT: Duration = Duration::from_secs(1);
-/// Only a report of a single status is longer, and the largest status stays below the 32 KiB of a call.
+/// Only a report of a single status is longer, and the largest status stays below the 32 KiB that a manager of 0.8.0 takes.
 const REPORT_BYTES: usize = 12 << 10;

@@ -16,7 +16,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::map::{self, ListRequest, MAX_VALUE_BYTES, MapWrite};
 use skep_base::types::object::Sensitive;
 use skep_base::types::{Code, ObjectId, Revision};
-use skep_transport::client::{ClientError, MapWatch};
+use skep_transport::client::{Client, ClientError};
 
 /// Returns when the client has closed the connection, or has sent something after which no request can be found.
 pub(super) fn serve(server: &Server, task: ObjectId, client: &UnixStream) -> io::Result<()> {
@@ -86,7 +86,12 @@ fn answer(
             Condition::Version(version) => vec![(key.clone(), Some(version))],
         };
         let write = MapWrite { map: map.clone(), conditions, edits: [(key, value)].into(), ..MapWrite::default() };
-        server.managers.call(task, false, |client| client.write_map(write, TIMEOUT))
+        server.managers.call(task, false, |client| client.write_map(write, TIMEOUT)).map_err(|error| match error {
+            ClientError::Refused(status) if status.code == map::CONDITION_FAILED && condition != Condition::None => {
+                Refusal::new(412, status.message)
+            }
+            other => other.into(),
+        })
     };
     match action {
         Action::Get { key } => {
@@ -127,20 +132,30 @@ fn watch(
     let Some(_place) = server.watches.take(task) else {
         return close_with(client, Refusal::new(429, "too many watches: a task has at most 64, and a node 96"));
     };
-    let begun = server.managers.call(task, is_local, |client| client.watch_map(map, prefix, is_local, TIMEOUT));
-    let mut watch: MapWatch = match begun {
-        Ok(watch) => watch,
+    let begin = |client: &mut Client| Ok((client.watch_map(map, prefix, is_local, TIMEOUT)?, client.hello().node_id));
+    let (mut watch, manager) = match server.managers.call(task, is_local, begin) {
+        Ok(begun) => begun,
         Err(error) => return close_with(client, error.into()),
     };
     let head = Response::new(200).with("Content-Type", "application/x-ndjson").with("Transfer-Encoding", "chunked");
     head.with("Connection", "close").write(&mut WithoutSigpipe(client))?;
     let mut body = BufWriter::new(ChunkedWriter::new(WithoutSigpipe(client)));
     while !has_hung_up(client) && !server.is_stopped.load(SeqCst) {
-        let is_current = || server.managers.call(task, false, |client| Ok(client.is_current(map))).unwrap_or(false);
+        let mut has_moved = false;
+        let is_current = || {
+            let probe = |client: &mut Client| client.check_is_current(map).map(|()| client.hello().node_id);
+            let current = server.managers.call(task, false, probe).ok();
+            has_moved = current.is_some_and(|current| current != manager);
+            current == Some(manager)
+        };
         for line in watch.next_lines(monotonic() + HANG_UP_POLL, is_current).map_err(io::Error::other)? {
             writeln!(body, "{}", line.document())?;
         }
         body.flush()?;
+        // The node's calls have left the watch's manager, which may be cut off. A new watch follows them.
+        if has_moved {
+            break;
+        }
     }
     Ok(())
 }
@@ -149,7 +164,6 @@ impl From<ClientError> for Refusal {
     fn from(error: ClientError) -> Self {
         let status = match (&error, error.status().code) {
             (ClientError::OutcomeUnknown { .. }, _) => 504,
-            (ClientError::Refused(_), map::CONDITION_FAILED) => 412,
             (ClientError::Refused(_), map::FULL) => 507,
             (ClientError::Refused(_), map::REVOKED) => 409,
             (ClientError::Refused(_), Code::PermissionDenied) => 403,

@@ -22,6 +22,8 @@ struct Pool {
     /// Each with the time of its last use, the latest last.
     idle: Vec<(Client, Instant)>,
     lent: usize,
+    /// The connector's target when the idle clients were made. It changes with the node's role and with its session.
+    target: Option<String>,
     /// The manager that has failed last. A worker's session may stay with it for many seconds.
     failed: Option<NodeId>,
 }
@@ -38,11 +40,16 @@ impl Managers {
         is_local: bool,
         call: impl FnOnce(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let is_exhausted = |pool: &mut Pool| pool.lent >= MAX_CLIENTS;
+        // A local read must not queue behind calls that wait for a majority.
+        let is_exhausted = |pool: &mut Pool| pool.lent >= MAX_CLIENTS && !is_local;
         let waited = self.returned.wait_timeout_while(lock(&self.pool), TIMEOUT, is_exhausted);
         let (mut pool, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         if wait.timed_out() {
             return Err(unavailable("too many requests of this node wait for a manager"));
+        }
+        let target = self.connector.target();
+        if pool.target != target {
+            *pool = Pool { target: target.clone(), lent: pool.lent, ..Pool::default() };
         }
         pool.lent += 1;
         let idle = pool.idle.pop();
@@ -68,6 +75,7 @@ impl Managers {
         let mut pool = lock(&self.pool);
         pool.lent -= 1;
         match client {
+            _ if pool.target != target => {}
             // A manager's own socket leads to whichever manager leads.
             Ok(client) if is_answered || is_local || manager == Some(self.node) => {
                 pool.idle.push((client, monotonic()))

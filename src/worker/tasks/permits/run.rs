@@ -40,7 +40,7 @@ impl PermitThread {
     /// Begins to renew for the guards that an earlier daemon has left.
     pub fn new(layout: Layout, connector: Arc<dyn Connector>, on_fence: Wake) -> Self {
         let handle = Self { shared: Arc::default(), layout, connector, on_fence };
-        if !handle.layout.guarded_tasks().is_empty() {
+        if handle.layout.guarded_tasks().is_none_or(|tasks| !tasks.is_empty()) {
             handle.wake_or_start(&mut lock(&handle.shared));
         }
         handle
@@ -108,8 +108,9 @@ struct Runner {
 
 impl Runner {
     fn run(mut self, wake: &Wake) {
+        let mut guarded = BTreeSet::new();
         loop {
-            let guarded = self.layout.guarded_tasks();
+            guarded = self.layout.guarded_tasks().unwrap_or(guarded);
             let mut shared = lock(&self.shared);
             self.had_guard.retain(|task| shared.wanted.contains(task));
             self.had_guard.extend(&guarded);

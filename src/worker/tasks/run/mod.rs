@@ -183,7 +183,10 @@ impl TaskManager {
         let announced = Announced::of(&node.data_dir);
         // Only skep's own executors have helpers.
         let can_restart = executors.iter().map(|executor| executor.helpers().is_some() || executor.runs_functions());
-        let mut machine = Machine::new(fields, names).with_announced(announced.load()).with_restarts(can_restart);
+        let mut machine = Machine::new(fields, names)
+            .with_announced(announced.load())
+            .with_restarts(can_restart)
+            .with_shim(executors.iter().map(|executor| executor.runs_in_shim()));
         let boot_file = match boot_alone {
             Some(BootAlone { keys, wait }) => {
                 let file = BootFile::open(&node.data_dir, node.id, keys);
