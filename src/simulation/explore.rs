@@ -17,7 +17,7 @@ const NETWORKS: [&str; 2] = ["small", "large"];
 
 const CLOCK_STEPS_MS: [i64; 6] = [-172_800_000, -120_000, -7000, 7000, 10_800_000, 172_800_000];
 
-fn pick<T: Copy>(world: &mut World, choices: &[T]) -> T {
+pub fn pick<T: Copy>(world: &mut World, choices: &[T]) -> T {
     choices[world.random.below(choices.len() as u64) as usize]
 }
 
@@ -348,11 +348,15 @@ fn random_runs_keep_every_promise_on_nodes_that_boot_alone() {
     check(true, 2);
 }
 
-/// Makes one in `share` of the runs that are asked for.
-fn check(boots_alone: bool, share: u64) {
+/// Returns the seeds for one in `share` of the runs that are asked for.
+pub fn seeds(share: u64) -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let count = number("SKEP_SIM_SEEDS").unwrap_or(20).div_ceil(share);
-    let seeds = number("SKEP_SIM_SEED").map_or(0..count, |seed| seed..seed + 1);
+    number("SKEP_SIM_SEED").map_or(0..count, |seed| seed..seed + 1)
+}
+
+fn check(boots_alone: bool, share: u64) {
+    let seeds = seeds(share);
     let mut failed = Vec::new();
     let mut restarts = 0;
     for seed in seeds.clone() {

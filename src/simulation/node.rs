@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::spec::Program;
+use super::world::Permits;
 use skep_base::codec::envelope;
 use skep_base::sys::time::Instant;
 use skep_base::template::NodeFields;
 use skep_base::types::labels::KEEPS_UNHEALTHY;
 use skep_base::types::object::{ContainerStatus, PortConfig, Sensitive, Task, TaskState, TaskStatus};
 use skep_base::types::workload::details::{TaskCause, TaskDetails, TaskError};
+use skep_base::types::workload::facts::NodeFacts;
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::workload::pull::PullState;
 use skep_base::types::workload::status::DetailedStatus;
@@ -32,6 +34,7 @@ pub struct SimNode {
     pub machine: Machine,
     /// They outlive the daemon, as under a shim.
     pub processes: BTreeMap<ObjectId, Process>,
+    pub permits: Permits,
     /// When each ends, and its image. The image `missing` does not exist.
     pub pulls: BTreeMap<PullKey, (u64, String)>,
     pub ingress_ports: Vec<IngressPort>,
@@ -142,6 +145,7 @@ impl SimNode {
             id,
             machine: machine(id),
             processes: BTreeMap::new(),
+            permits: Permits::default(),
             pulls: BTreeMap::new(),
             ingress_ports: Vec::new(),
             overlays: Vec::new(),
@@ -210,7 +214,7 @@ impl SimNode {
 
     pub fn restart_daemon(&mut self, now_ms: u64) {
         self.is_frozen = false;
-        let mut machine = machine(self.id).with_restarts([self.can_restart; 2]);
+        let mut machine = machine(self.id).with_restarts([self.can_restart; 2]).with_shim([true, false]);
         if let Some(memo) = &self.boot_memo {
             let resume_at = Instant::from_nanos((now_ms + BOOT_WAIT_MS) * 1_000_000);
             machine = machine.with_boot_memo(memo.clone(), self.boots.to_string(), resume_at);
@@ -220,6 +224,7 @@ impl SimNode {
             self.machine.recall(memo);
         }
         self.pulls.clear();
+        self.permits.restart_daemon();
         let all = self.processes.keys().copied().collect::<Vec<_>>();
         self.report(&all, Some(Ok(())));
     }
@@ -267,6 +272,14 @@ impl SimNode {
         let process = self.processes.get_mut(&task).unwrap();
         process.next = Some((0, state));
         process.is_stopping = true;
+    }
+
+    /// Does what a task's guard does.
+    pub fn kill_without_permit(&mut self, now_ms: u64, task: ObjectId) {
+        let process = self.processes.get_mut(&task).unwrap();
+        process.enter(now_ms, TaskState::Failed);
+        process.cause = Some(TaskCause::PermitEnded);
+        self.report(&[task], None);
     }
 
     /// Returns the tasks that ran.
@@ -383,6 +396,9 @@ impl SimNode {
                     if process.secrets.iter().any(|text| text == BROKEN_FILE) {
                         process.next = Some((now_ms, TaskState::Rejected));
                     }
+                    if let Some((_, first_state)) = process.next.take_if(|_| launch.task.is_exclusive()) {
+                        self.permits.guard(launch.task.id, first_state);
+                    }
                     self.processes.insert(launch.task.id, process);
                 }
                 Effect::Stop(_, id) => self.processes.get_mut(&id).unwrap().stop(now_ms),
@@ -465,6 +481,11 @@ impl Process {
         }
     }
 
+    /// Its guard lets it run.
+    pub fn begin(&mut self, now_ms: u64, first_state: TaskState) {
+        self.next.get_or_insert((now_ms, first_state));
+    }
+
     fn enter(&mut self, now_ms: u64, state: TaskState) {
         let ports = self.task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
         let ports = ports.map(|port| PortConfig { published_port: 20_000, ..port.clone() }).collect();
@@ -512,6 +533,12 @@ impl Process {
 }
 
 pub const EXECUTORS: [&str; 2] = [PROCESS_EXECUTOR, DOCKER_EXECUTOR];
+
+/// The containers of a simulated node belong to an engine.
+pub fn state_executors(facts: &mut NodeFacts) {
+    facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into();
+    facts.shim_executors = [PROCESS_EXECUTOR.to_owned()].into();
+}
 
 fn machine(id: NodeId) -> Machine {
     Machine::new(NodeFields { id, ..NodeFields::default() }, EXECUTORS.map(str::to_owned).to_vec())

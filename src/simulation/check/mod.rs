@@ -18,6 +18,7 @@ use skep_manager::https::mounted::file_id;
 use skep_manager::orchestrator::record::Record;
 
 mod endings;
+mod exclusive;
 mod ingress;
 mod outages;
 mod specs;
@@ -37,6 +38,7 @@ pub struct Checker {
     /// With the successors that the slot had by then. The start of one may be under way.
     completed: BTreeMap<(SlotId, u64), BTreeSet<ObjectId>>,
     pub endings: endings::Endings,
+    pub exclusive: exclusive::Exclusive,
     pub outages: outages::Outages,
     traffic: ingress::Traffic,
     pub specs: specs::Specs,
@@ -142,6 +144,11 @@ impl Checker {
         let is_done = successors.is_some_and(|successors| !successors.contains(&task.id));
         assert!(!is_done, "promise 7: {} runs after its slot has completed", task.full_name());
         self.runs_alone(task, state, nodes);
+    }
+
+    /// The store has gone back to an older copy. Of all promises, only 33 spans that.
+    pub fn recovered(&mut self) {
+        *self = Self { exclusive: std::mem::take(&mut self.exclusive), ..Self::default() };
     }
 
     /// A node has lost its records. Nothing then tells it that a service's task has started, unless the store shows that.

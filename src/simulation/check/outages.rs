@@ -88,6 +88,7 @@ impl Outages {
         let name = task.full_name();
         let answered_ms = task.node_id.and_then(|node| self.nodes.get(&node)).map_or(0, |view| view.answered_ms);
         assert!(task.job_iteration.is_none(), "promise 7: job {name} is restarted in place");
+        assert!(!task.is_exclusive(), "promise 33: {name} is restarted in place");
         assert!(!self.ended.contains(&task.id), "promise 27: {name} is restarted after its end was sent");
         assert!(!self.stopped.contains(&task.id), "promise 27: {name} is restarted after its stop");
         assert!(!self.withdrawn.contains(&task.id), "promise 27: {name} is restarted without its grant");
@@ -128,7 +129,8 @@ impl Outages {
 impl NodeView {
     fn learn(&mut self, now_ms: u64, state: &State, process: &Process) {
         let id = process.task.id;
-        let task = state.task(id).filter(|task| task.is_wanted() && task.job_iteration.is_none());
+        let task =
+            state.task(id).filter(|task| task.is_wanted() && task.job_iteration.is_none() && !task.is_exclusive());
         let task = task.filter(|task| volumes::claims(state, task).iter().all(|claim| claim.hold.is_none()));
         let Some((task, service)) = task.and_then(|task| Some((task, state.service(task.service_id?)?))) else {
             self.tasks.remove(&id);

@@ -46,10 +46,11 @@ impl Specs {
             {
                 container.hostname.push_str(hostnames::of(task).unwrap_or_default());
             }
-            // The volumes of its image come in addition.
+            // The volumes of its image come in addition, and so does the fence of an exclusive task.
             let mut launched = without_ids(&task.spec);
             if let Runtime::Container(container) = &mut launched.runtime {
                 given::unmount(container);
+                container.env.pop_if(|entry| task.is_exclusive() && entry.starts_with("SKEP_FENCE="));
             }
             assert_eq!(launched, asked, "promise 10: {} differs from its spec", task.full_name());
         }

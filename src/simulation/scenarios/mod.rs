@@ -22,6 +22,7 @@ mod docker_socket;
 mod early_successors;
 mod encryption;
 mod events;
+mod exclusive;
 mod existing_data;
 mod failed_updates;
 mod gaps;

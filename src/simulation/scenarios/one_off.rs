@@ -21,7 +21,7 @@ fn web(replicas: u64) -> Spec {
     Spec::replicated("a", replicas).in_container()
 }
 
-fn running(program: Program) -> Overrides {
+pub(super) fn running(program: Program) -> Overrides {
     let command = ExecSpec { argv: vec![serde_json::to_string(&program).unwrap()], ..ExecSpec::default() };
     Overrides { command, ..Overrides::default() }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 
 use super::check::Checker;
-use super::node::{EXECUTORS, SimNode};
+use super::node::{SimNode, state_executors};
 use super::spec::{GIB, Spec};
 use skep_base::history::Recorder;
 use skep_base::sys::entropy::{Entropy as _, SeededEntropy};
@@ -28,6 +28,7 @@ use skep_manager::controller::{Controller, Machine, Now};
 use skep_manager::diagnosis;
 use skep_manager::dispatcher::assignments::Assignments;
 use skep_manager::dispatcher::status::{StatusInbox, StatusWriter};
+use skep_manager::exclusive::{Renewals, Revoker};
 use skep_manager::orchestrator::{EventLog, FlapCounter, audit, controllers};
 use skep_manager::revisions;
 use skep_manager::rollout::Rollouts;
@@ -37,7 +38,10 @@ use skep_manager::volumes::Surveys;
 use skep_transport::access::audit::Entry as AuditEntry;
 use skep_transport::net::requests::Step;
 
+mod permits;
 mod sessions;
+
+pub use permits::Permits;
 
 /// Six heartbeat periods.
 pub const DOWN_AFTER_MS: u64 = 30_000;
@@ -75,6 +79,7 @@ pub struct World {
     /// No leader serves before this time.
     leaderless_until_ms: u64,
     statuses: StatusInbox,
+    renewals: Renewals,
     surveys: Surveys,
     absences: AbsenceInbox,
     absence_watch: AbsenceWatch,
@@ -113,6 +118,7 @@ impl World {
             controllers: Machine::new(Term(1), 0, 0, Vec::new()),
             leaderless_until_ms: 0,
             statuses: StatusInbox::default(),
+            renewals: Renewals::default(),
             surveys: Surveys::default(),
             absences: AbsenceInbox::default(),
             absence_watch: AbsenceWatch::default(),
@@ -159,7 +165,7 @@ impl World {
         node.status = NodeStatus { state: NodeState::Ready, message: String::new(), addr: format!("10.0.0.{number}") };
         node.description =
             NodeDescription { hostname: format!("n{number}"), memory_bytes: 4 * GIB, ..Default::default() };
-        node.description.update_facts(|facts| facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into());
+        node.description.update_facts(state_executors);
         node.description.state_feature_level();
         self.nodes.push(SimNode::new(node.id));
         self.commit(vec![Operation::Create(node.into())]);
@@ -194,9 +200,33 @@ impl World {
     }
 
     pub fn remove_node(&mut self, number: usize) {
-        self.cut(number);
         self.node(number).processes.clear();
+        self.remove_running_node(number);
+    }
+
+    /// Does what `skep node rm --force` does to a node that is cut off.
+    pub fn remove_running_node(&mut self, number: usize) {
+        self.cut(number);
         self.commit(vec![Operation::Remove { kind: Kind::Node, id: ObjectId(number as u128), version: None }]);
+    }
+
+    /// Replaces all managers by one that has this `copy` of the store.
+    pub fn recover(&mut self, copy: State) {
+        for index in 0..self.nodes.len() {
+            self.close_stream(index);
+        }
+        let lineage = Lineage(self.random.next_u128());
+        let known = copy.revision();
+        let state = copy.begin_anew(lineage, NodeId(1), "a:1", self.term, known);
+        self.term = state.applied().term;
+        let applier = || Applier::new(Arc::new(Store::new(state.clone(), 8 << 20)));
+        self.leader = applier();
+        self.follower = applier();
+        self.follower_backlog.clear();
+        self.proposals.clear();
+        self.assignments = Assignments::default();
+        self.checker.recovered();
+        self.change_leader(0);
     }
 
     /// Some of the old leader's proposals are committed, and the others arrive in the new term.
@@ -215,6 +245,7 @@ impl World {
         let mut all = controllers(self.surveys.clone());
         all.push(Box::new(revisions::StackLeaseReaper::default()));
         all.push(Box::new(revisions::RevisionReaper::default()));
+        all.push(Box::new(Revoker::new(self.term, self.renewals.clone())));
         all.push(Box::new(SparePlanner::default()));
         all.push(Box::new(Rollouts::new(&self.surveys, Box::new(|by, _| AuditEntry::begin(module_path!(), by, None)))));
         if self.has_alerts {
@@ -243,10 +274,18 @@ impl World {
     }
 
     pub fn try_write_as(&mut self, by: Principal, write: WorkloadWrite) -> Result<(), Status> {
+        self.try_decided(write, |state, request, now_ms| workload::decide(state, request, by, 0, now_ms))
+    }
+
+    pub fn try_decided(
+        &mut self,
+        write: WorkloadWrite,
+        decide: impl FnOnce(&State, &WorkloadWriteRequest, u64) -> Step<()>,
+    ) -> Result<(), Status> {
         let state = self.state();
         let request =
             WorkloadWriteRequest { change: ChangeId(self.random.next_u128()), after: state.revision(), write };
-        match workload::decide::<()>(&state, &request, by, 0, self.wall_ms()) {
+        match decide(&state, &request, self.wall_ms()) {
             Step::Propose(change) => {
                 self.commit(change.operations);
                 self.checker.specs.accepted(&request.write, &self.state());
@@ -376,7 +415,9 @@ impl World {
             watch(self);
             let of_leader = self.controllers.next_step_in_ms(self.clocks()).map(|left_ms| self.now_ms + left_ms);
             let of_streams = self.assignments.next_deadline().map(|at| at.as_nanos().div_ceil(1_000_000));
-            let deadlines = self.nodes.iter().filter_map(SimNode::next_deadline).chain(of_leader).chain(of_streams);
+            let of_permits = self.nodes.iter().filter_map(|node| node.permits.next_deadline(node.is_frozen));
+            let of_nodes = self.nodes.iter().filter_map(SimNode::next_deadline).chain(of_permits);
+            let deadlines = of_nodes.chain(of_leader).chain(of_streams);
             let idle_until_ms = deadlines.chain([self.now_ms + 500, until_ms]).min().unwrap();
             self.now_ms = if is_busy { self.now_ms + 2 } else { idle_until_ms.max(self.now_ms + 10) };
         }
@@ -431,6 +472,7 @@ impl World {
     /// Returns whether something is under way.
     fn step(&mut self) -> bool {
         let has_leader = self.now_ms >= self.leaderless_until_ms;
+        self.step_guards();
         if has_leader {
             self.step_leader();
             self.step_liveness();
@@ -442,6 +484,7 @@ impl World {
         for index in 0..self.nodes.len() {
             is_busy |= self.step_node(index, has_leader);
         }
+        self.checker.exclusive.ran(&self.nodes);
         is_busy
     }
 

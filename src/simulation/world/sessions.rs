@@ -1,7 +1,7 @@
 //! The nodes' sessions with the managers, and what can happen to a node.
 
 use super::{DOWN_AFTER_MS, SILENT_AFTER_MS, World};
-use crate::node::{EXECUTORS, Power};
+use crate::node::{Power, state_executors};
 use skep_base::sys::time::Instant;
 use skep_base::types::NodeId;
 use skep_base::types::object::{NodeState, TaskState, UpdateOrder};
@@ -97,7 +97,7 @@ impl World {
             node.description.plugins.clear();
             node.description.state_feature_level();
             node.description.update_facts(|facts| {
-                facts.executors = EXECUTORS.map(|name| (name.to_owned(), Ok(()))).into();
+                state_executors(facts);
                 facts.is_shutting_down = is_shutting_down;
             });
         });
@@ -187,6 +187,7 @@ impl World {
         if self.nodes[index].stream.is_none() {
             self.nodes[index].machine.disconnected(now);
         }
+        self.step_permits(index, has_leader);
         for task in self.nodes[index].run(self.now_ms) {
             self.checker.started(&task, &self.state(), &self.nodes);
             is_busy = true;
@@ -284,7 +285,7 @@ impl World {
         node.is_woken || !node.unread.is_empty()
     }
 
-    fn close_stream(&mut self, index: usize) {
+    pub(super) fn close_stream(&mut self, index: usize) {
         self.nodes[index].unread.clear();
         if let Some((key, _)) = self.nodes[index].stream.take() {
             self.assignments.close(key);
