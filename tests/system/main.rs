@@ -40,6 +40,7 @@ mod embedding;
 mod emptied_volumes;
 mod engines;
 mod events;
+mod exclusive;
 mod explaining;
 mod exposure;
 mod file_systems;

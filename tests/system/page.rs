@@ -1,6 +1,6 @@
 //! Runs a page of the manual from its own text.
 //!
-//! A `yaml` or `nginx` block is saved under the name in its first line. An `sh` block is run, and must succeed. A `text` block is the output
+//! A `yaml`, `nginx` or `python` block is saved under the name in its first line. An `sh` block is run, and must succeed. A `text` block is the output
 //! of the `sh` block before it, where `...` stands for any text. A comment `<!-- test: WORD, ... -->` applies to the next `sh` block:
 //!
 //! | Word | Meaning |
@@ -115,7 +115,7 @@ pub fn parse(page: &str) -> Vec<Step> {
                 ("sh", _) => steps.push(Step::Run(Block { script: text, ..std::mem::take(&mut next) })),
                 _ if next.is_skipped => next = Block::default(),
                 ("text", Some(Step::Run(block))) => block.output = Some(text),
-                ("yaml" | "nginx", _) => {
+                ("yaml" | "nginx" | "python", _) => {
                     let name = text.lines().next().unwrap().strip_prefix("# ").expect("a file begins with its name");
                     steps.push(Step::Save { name: name.to_owned(), text });
                 }

@@ -1,6 +1,6 @@
 //! Three processes of `docs/examples/boxes.rs`, each on a host of its own.
 
-mod history;
+pub mod history;
 mod through_map;
 mod tie_breaker;
 mod tills;
