@@ -231,7 +231,8 @@ impl<H: Handler> Net<H> {
             let status = Status::new(Code::ResourceExhausted, message).with_hint("ask for less, with a filter");
             return self.send_refusal(to, &status);
         }
-        if let Some(credit) = &mut open.credit {
+        // The last part needs no credit, because nothing can pile up behind it. It may be the only answer to a node's call.
+        if !end && let Some(credit) = &mut open.credit {
             let left = u32::try_from(body.len()).ok().and_then(|length| credit.checked_sub(length));
             debug_assert!(left.is_some(), "a part of {} bytes where the reader takes {credit}", body.len());
             let Some(left) = left else {

@@ -179,8 +179,8 @@ impl<S: Responder> Requests<S> {
         // uncontended, and deciding one twice would count twice against the node's rate limit.
         let is_write =
             |request: &Incoming| request.call == Call::Write || map_write(request.call, &request.body).is_some();
-        let lock = object_queue::changed(&change)
-            .filter(|_| self.requests.get(&key).is_some_and(|pending| is_write(&pending.incoming)));
+        let is_queued = self.requests.get(&key).is_some_and(|pending| is_write(&pending.incoming));
+        let lock = if is_queued { object_queue::changed(&change) } else { None };
         let bytes = self.commands.encode(&Command::Change(change));
         if bytes > MAX_CHANGE_BYTES {
             let message = format!("the change takes {bytes} bytes; the limit is {MAX_CHANGE_BYTES}");
