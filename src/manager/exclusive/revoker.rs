@@ -48,7 +48,7 @@ impl Revoker {
         self.holders.drain(now_ms, batch, |id, batch| {
             let holder: Holder = StoredRecord::of(&state.get(Kind::Resource, id)?.object)?.decode()?;
             // The store of another lineage may be wrong about the task.
-            let task = state.task(holder.task).filter(|_| holder.lineage == state.lineage());
+            let task = if holder.lineage == state.lineage() { state.task(holder.task) } else { None };
             if task.is_some_and(|task| task.status.state < TaskState::Assigned) {
                 return None;
             }

@@ -265,8 +265,7 @@ fn a_task_writes_to_its_own_maps_until_it_is_revoked() {
     let (task, node) = only(&world);
     let put = |world: &mut World, node: usize, map: &str| {
         let edits = [("key".to_owned(), Some(Sensitive(b"value".to_vec())))].into();
-        let (map, conditions) = (map.to_owned(), Vec::new());
-        let write = WorkloadWrite::Map(MapWrite { map, conditions, edits, fence: None, is_by_program: false });
+        let write = WorkloadWrite::Map(MapWrite { map: map.to_owned(), edits, ..MapWrite::default() });
         world.try_decided(write, |state, request, now_ms| {
             decide_for_task(state, request, (NodeId(node as u128), task), 0, now_ms)
         })
@@ -294,6 +293,12 @@ fn random_spec(world: &mut World, recovers: bool) -> Spec {
     }
 }
 
+fn heal(world: &mut World) {
+    for number in 1..=world.nodes.len() {
+        world.start_daemon(number);
+    }
+}
+
 /// Returns how many tasks their guards have killed.
 fn explore(seed: u64) -> u64 {
     const NODES: usize = 4;
@@ -313,7 +318,7 @@ fn explore(seed: u64) -> u64 {
             0 | 1 => pick(&mut world, &[World::cut, World::cut_incoming, World::cut_outgoing])(&mut world, busy),
             2 => world.kill_daemon(busy),
             3 => world.reboot(busy),
-            4..=6 => (1..=NODES).for_each(|number| world.start_daemon(number)),
+            4..=6 => heal(&mut world),
             7 | 8 => {
                 let outage_ms = pick(&mut world, &[0, 3000, 9000, 20_000]);
                 world.change_leader(outage_ms);
@@ -334,9 +339,7 @@ fn explore(seed: u64) -> u64 {
         world.run(pause_ms);
     }
     world.trouble = 0;
-    for number in 1..=NODES {
-        world.start_daemon(number);
-    }
+    heal(&mut world);
     world.update(&exclusive().restart(RestartCondition::Any, 0, 0).env("LAST=1"));
     world.run(90_000);
     world.settle();
@@ -359,7 +362,7 @@ fn a_planted_wait_that_is_too_short_is_found() {
     };
     // The checker of promise 2 sees an overlap first if the old task's node is not down yet.
     let is_overlap = |found: &str| found.contains("runs beside") || found.contains("other tasks of its slot run");
-    let found = finding(Flaw::ExclusiveWaitTooShort, || (0..20).for_each(|seed| _ = explore(seed)));
+    let found = finding(Flaw::ExclusiveWaitTooShort, || _ = (0..20).map(explore).sum::<u64>());
     assert!(is_overlap(&found), "{found}");
     let found = finding(Flaw::RecoveryIgnoresPermits, || drop(recover_an_old_copy()));
     assert!(is_overlap(&found), "{found}");

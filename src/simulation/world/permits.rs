@@ -62,10 +62,11 @@ impl Permits {
             Guard::KillsAt(end) => Some(true_ms(*end)),
         });
         let of_daemon = match &self.request {
+            _ if is_frozen => None,
             Some(request) => Some(request.arrives_ms.unwrap_or(u64::MAX).min(request.times_out_ms)),
             None => self.renewer.next_renewal().map(true_ms),
         };
-        kills.chain(of_daemon.filter(|_| !is_frozen)).min()
+        kills.chain(of_daemon).min()
     }
 }
 

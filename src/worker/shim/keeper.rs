@@ -92,7 +92,7 @@ pub fn keep() -> io::Result<()> {
     }
     let exit = wait_without_reaping(main)?;
     // The processes of a container end with its first one, and its relay may still have output to copy.
-    if let Some(guard) = guard.as_ref().filter(|_| !is_container) {
+    if !is_container && let Some(guard) = &guard {
         guard.kill_leftovers();
     }
     write_exit(Some(exit), guard)

@@ -112,11 +112,24 @@ fn a_task_at_all_its_limits_is_refused_and_stalls_no_other() {
     let Some(lan) = Lan::start_with(&["python3"]) else { return };
     let host = lan.host("m");
     host.start_node(FLAGS);
-    let create = format!("service create -q {IDLE} --label skep.maps=m");
+    host.write(
+        "lab/compose.yaml",
+        "services: {a: {image: host, command: sleep 9, deploy: {labels: {skep.exclusive: 5s}}}}",
+    );
+    host.sh("cd lab; skep up --dry-run").refused_with_hint(3, &["an election can kill"]);
+    let create = format!("service create -q {IDLE} --label skep.maps=m:rw,");
     host.skep(&format!("{create} --name modest host sleep 1000")).ok();
     host.skep(&format!("{create} --name greedy host python3 -c {}", quote(GREEDY))).ok();
     assert_eq!(host.until("skep service logs --raw greedy | grep ."), "204 413 431 400 200 200 429 429");
     assert_eq!(status(&host, "modest", "-X PUT -d 1 http://skep/m/k"), "204");
+    // A listing of this size does not fit into one answer of the manager.
+    let curl = "curl -fs --unix-socket $SKEP_MAPS";
+    inside(&host, "modest", &format!("{curl} -o big http://skep/m/big && {curl} -T big 'http://skep/m/big[1-15]'"));
+    for (prefix, entries) in [("big2", 1), ("big1", 7), ("big", 16)] {
+        let listing = inside(&host, "modest", &format!("{curl} http://skep/m?prefix={prefix}"));
+        let listing: Vec<Value> = serde_json::from_str(&listing).unwrap();
+        assert_eq!((listing.len(), listing[0]["value"].as_str().unwrap().len()), (entries, 256 << 10));
+    }
     let watch = "curl -sN --unix-socket $SKEP_MAPS -m 2 'http://skep/m?prefix=k&watch' | head -n 1";
     assert_eq!(serde_json::from_str::<Value>(&inside(&host, "modest", watch)).unwrap()["value"], "1");
 }

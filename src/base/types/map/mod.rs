@@ -52,15 +52,16 @@ impl Access {
     /// Reads `NAME[:ro],...`.
     pub fn parse_list(text: &str) -> Result<BTreeMap<String, Self>, String> {
         let mut maps = BTreeMap::new();
-        for item in text.split(',').map(str::trim) {
+        for item in text.trim_end_matches([',', ' ']).split(',').map(str::trim) {
             // A mistyped `:ro` must not become a part of a name.
             let (name, access) = match item.split_once(':') {
                 None => (item, Self::ReadWrite),
+                Some((name, "rw")) => (name, Self::ReadWrite),
                 Some((name, "ro")) => (name, Self::ReadOnly),
                 Some(_) => return Err(format!("{item:.80?} must be the name of a map, with nothing or :ro after it")),
             };
             check_name(name).map_err(|status| status.message)?;
-            if name.contains(|it: char| it.is_whitespace() || it == '*') {
+            if name.contains(|it: char| it.is_whitespace() || "*?".contains(it)) {
                 return Err(format!("{name:?} is not one map; name each, with commas between them"));
             }
             if maps.insert(name.to_owned(), access).is_some() {

@@ -3,11 +3,11 @@
 use super::validate::{Checked, demand};
 use skep_base::types::duration::short_duration;
 use skep_base::types::labels::{EXCLUSIVE, MAPS};
-use skep_base::types::object::{ServiceMode, ServiceSpec, UpdateOrder};
+use skep_base::types::object::{Profile, ServiceMode, ServiceSpec, UpdateOrder};
 use skep_base::types::workload::exclusive::least_duration_ms;
-use skep_consensus::store::State;
 
-pub(super) fn check(state: &State, spec: &ServiceSpec) -> Checked {
+/// Makes the checks that need no swarm, so that a deploy can make them before its first change.
+pub(super) fn check(spec: &ServiceSpec) -> Checked {
     let labels = &spec.annotations.labels;
     for key in [EXCLUSIVE.key, MAPS.key].into_iter().filter(|key| labels.contains_key(*key)) {
         let message = || format!("label {key}: only processes and built-in containers can have it");
@@ -17,7 +17,9 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Checked {
             "a function of an embedding program has the library's lead and maps",
         )?;
     }
-    let Some(duration_ms) = EXCLUSIVE.of(labels) else { return Ok(()) };
+    if EXCLUSIVE.of(labels).is_none() {
+        return Ok(());
+    }
     let key = EXCLUSIVE.key;
 
     let message = || format!("label {key}: a {} service cannot be exclusive", spec.mode.name());
@@ -27,9 +29,14 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Checked {
         let hint = format!("use `--{name}-order stop-first`, or in a file `deploy.{name}_config.order: stop-first`");
         demand(config.is_none_or(|config| config.order == UpdateOrder::StopFirst), message, &hint)?;
     }
-    let least_ms = least_duration_ms(state.cluster().map(|cluster| cluster.spec.raft.profile).unwrap_or_default());
+    check_duration(spec, Profile::Lan)
+}
+
+pub(super) fn check_duration(spec: &ServiceSpec, profile: Profile) -> Checked {
+    let Some(duration_ms) = EXCLUSIVE.of(&spec.annotations.labels) else { return Ok(()) };
+    let key = EXCLUSIVE.key;
+    let least_ms = least_duration_ms(profile);
     let least = short_duration(least_ms);
-    let message =
-        || format!("label {key}: with this swarm's profile, an election can kill a task that has under {least}");
+    let message = || format!("label {key}: an election can kill a task that has under {least}");
     demand(duration_ms >= least_ms, message, &format!("write {key}={}s or more", least_ms / 1000))
 }

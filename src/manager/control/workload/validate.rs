@@ -69,6 +69,7 @@ pub fn service(spec: &ServiceSpec) -> Checked {
     certificates(spec)?;
     super::docker_socket::check(spec)?;
     super::devices::check(spec)?;
+    super::exclusive::check(spec)?;
     super::networks::check_attachments(&spec.task)?;
     runtime(spec)
 }

@@ -384,7 +384,8 @@ fn checked_spec(
     }
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
-    super::exclusive::check(state, &spec).map_err(Reject::Precondition)?;
+    let profile = state.cluster().map(|cluster| cluster.spec.raft.profile).unwrap_or_default();
+    super::exclusive::check_duration(&spec, profile).map_err(Reject::Precondition)?;
     encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
     super::devices::check_swarm(state, &spec).map_err(Reject::Precondition)?;
     if let Runtime::Container(container) = &mut spec.task.runtime {

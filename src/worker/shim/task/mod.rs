@@ -400,7 +400,7 @@ impl Task {
             Phase::Exited | Phase::Ended => return None,
         };
         let poll = self.adoption.as_ref().filter(|adoption| adoption.pidfd.is_none()).map(|_| now + ADOPTION_POLL);
-        let maps = self.maps.as_ref().filter(|_| !self.is_launching()).and_then(|maps| maps.deadline(now));
+        let maps = if self.is_launching() { None } else { self.maps.as_ref().and_then(|maps| maps.deadline(now)) };
         [phase, poll, maps, self.quiet_until, self.output.as_ref().and_then(Output::deadline)]
             .into_iter()
             .flatten()
@@ -578,7 +578,7 @@ impl Task {
         let rejection = self.record.container.as_mut().map_or(&mut self.rejection, |it| &mut it.rejection).take();
         // The shim itself sees only a signal, or a start that has failed.
         let has_lost_permit = self.record.is_guarded && keeper::exit(&self.dir) == Some(Exit::PermitEnded);
-        if let Some(error) = rejection.filter(|_| !has_lost_permit) {
+        if !has_lost_permit && let Some(error) = rejection {
             self.reject(error + if was_out_of_memory { "; its memory limit is too low" } else { "" }, context);
         } else {
             super::volumes::note_files(&self.record, &self.dir);
