@@ -317,7 +317,9 @@ mod tests {
     fn a_slip_in_the_label_grants_nothing() {
         let both = [("badges".to_owned(), Access::ReadOnly), ("doors".to_owned(), Access::ReadWrite)];
         assert_eq!(Access::parse_list("doors:rw, badges:ro,"), Ok(both.into()));
-        for text in ["", ",", "doors,,badges", "doors:r", "doors:RO", "doors:ro:ro", ":ro", "a b", "*", "doors,doors:ro"] {
+        for text in
+            ["", ",", "doors,,badges", "doors:r", "doors:RO", "doors:ro:ro", ":ro", "a b", "*", "doors,doors:ro"]
+        {
             assert!(Access::parse_list(text).is_err(), "{text}");
         }
     }
