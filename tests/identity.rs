@@ -610,7 +610,16 @@ fn copy_disk(node: &Config, to: &Path) -> Config {
 fn stays_out(config: Config, why: &str) {
     let node = Node::start(config).unwrap();
     let before = chain(&node);
-    let status = eventually(why, || status(&node).filter(|status| status.warnings.concat().contains(why)));
+    let mut last = String::new();
+    let status = eventually(why, || {
+        let status = status(&node)?;
+        let warnings = status.warnings.concat();
+        if last != warnings {
+            println!("{} says: {warnings}", node.data_dir().display());
+            last = warnings;
+        }
+        last.contains(why).then_some(status)
+    });
     assert!(status.leader.is_none() && status.manager.is_none() && chain(&node) == before, "{status:?}");
     node.stop(Duration::from_secs(5));
 }
