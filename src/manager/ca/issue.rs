@@ -151,10 +151,11 @@ fn renew(
 }
 
 fn removed(node_id: NodeId) -> Status {
-    let message = format!("node {node_id} not found when attempting to renew certificate");
-    Status::new(Code::NotFound, message).with_hint(
-        "it was removed from the swarm: to join again, start it on an empty data directory with a join token",
-    )
+    // A node's status shows the message without the hint.
+    let message =
+        format!("node {node_id} not found when attempting to renew certificate: it was removed from the swarm");
+    Status::new(Code::NotFound, message)
+        .with_hint("to join again, start it on an empty data directory with a join token")
 }
 
 fn admit(

@@ -399,7 +399,7 @@ fn a_node_that_is_gone_does_not_renew() {
     swarm.write(vec![Operation::Remove { kind: Kind::Node, id: id.into(), version: None }]);
     for expired in [false, true] {
         let refusal = swarm.ask_as(&caller(id, Role::Worker, expired), &request(&swarm.tokens().worker), 11, NOW_MS);
-        let words = format!("node {id} not found when attempting to renew certificate");
+        let words = format!("node {id} not found when attempting to renew certificate: it was removed from the swarm");
         assert!(refusal.as_ref().unwrap_err().hint.contains("join token"));
         check_refusal(refusal, Code::NotFound, &words);
     }
