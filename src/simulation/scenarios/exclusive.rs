@@ -23,8 +23,11 @@ fn exclusive() -> Spec {
 /// Returns the one task that runs, and the number of its node.
 #[track_caller]
 fn only(world: &World) -> (ObjectId, usize) {
-    let [task] = Vec::from_iter(world.serving("a"))[..] else { panic!("{:?}", world.why("a")) };
-    (task, 1 + world.nodes.iter().position(|node| node.processes.contains_key(&task)).unwrap())
+    let serving = world.serving("a");
+    assert_eq!(serving.len(), 1, "{:?}", world.why("a"));
+    let task = *serving.first().unwrap();
+    let index = world.nodes.iter().position(|node| node.processes.contains_key(&task)).unwrap();
+    (task, index + 1)
 }
 
 fn remove(world: &mut World) {
@@ -256,6 +259,19 @@ fn a_service_that_cannot_be_exclusive_is_refused_or_waits_with_the_reason() {
     world.create(&exclusive().in_container());
     world.settle();
     assert!(world.why("a").join("\n").contains("needs built-in containers"), "{:?}", world.why("a"));
+}
+
+#[test]
+fn a_node_that_has_changed_to_an_engine_rejects_the_task() {
+    let mut world = World::new(1, 1);
+    // The store still says that the node has built-in containers.
+    let executors = crate::node::EXECUTORS.map(str::to_owned).into();
+    world.change_node(1, |node| node.description.update_facts(|facts| facts.shim_executors = executors));
+    world.create(&exclusive().in_container());
+    world.run_watching(10_000, |world| assert!(world.serving("a").is_empty()));
+    let task = world.tasks("a").remove(0);
+    assert_eq!(task.status.state, TaskState::Rejected);
+    assert!(task.status.error.contains("the node has an engine"), "{:?}", task.status);
 }
 
 #[test]
