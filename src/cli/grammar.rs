@@ -58,13 +58,32 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// Returns the grammar of only those commands whose names are among the arguments. The others are empty.
+    ///
+    /// The whole grammar takes longer to copy or change than most commands take to run.
+    pub fn grammar_for(arguments: &[OsString]) -> clap::Command {
+        without_other_commands(Self::command(), arguments)
+    }
+
     /// Parses the arguments and the environment.
+    #[cfg(test)]
     pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        Self::read_with(Self::grammar_for(arguments), arguments)
+    }
+
+    /// Parses the arguments and the environment. `grammar` comes from [`Self::grammar_for`].
+    pub fn read_with(grammar: clap::Command, arguments: &[OsString]) -> Result<Self, clap::Error> {
         // An empty variable counts as unset.
         let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
         let heed = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
-        let command = || Self::command().mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
-        let matches = command().try_get_matches_from(arguments).or_else(|error| match error.kind() {
+        let heeding = |grammar: clap::Command| grammar.mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
+        let command = || heeding(Self::command());
+        // Errors and help name other commands, so they need the whole grammar.
+        let parsed = match heeding(grammar).try_get_matches_from(arguments) {
+            Err(error) if error.kind() != ErrorKind::DisplayVersion => command().try_get_matches_from(arguments),
+            parsed => parsed,
+        };
+        let matches = parsed.or_else(|error| match error.kind() {
             ErrorKind::DisplayHelp if has_help_for_a_value(arguments) => Err(clap::Error::raw(
                 ErrorKind::InvalidValue,
                 "the flag for help stands in place of the value\nhint: to store any text, put `--` directly before the value",
@@ -117,6 +136,18 @@ impl Cli {
         }
         Ok(cli)
     }
+}
+
+fn without_other_commands(parent: clap::Command, arguments: &[OsString]) -> clap::Command {
+    parent.mut_subcommands(|command| {
+        let is_given = |name: &str| arguments.iter().any(|argument| argument == name);
+        if is_given(command.get_name()) || command.get_all_aliases().any(is_given) {
+            without_other_commands(command, arguments)
+        } else {
+            // clap cannot remove a command, and takes only static names.
+            clap::Command::new(&*command.get_name().to_owned().leak())
+        }
+    })
 }
 
 /// Whether the line is `map put MAP KEY -h`. A script with that value must not take the help for a stored key.

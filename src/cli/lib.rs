@@ -104,7 +104,8 @@ pub fn main() -> ExitCode {
     if let Err(error) = skep_consensus::wal::report_media_errors() {
         Ui::new(Form::Text).tell(format!("skep: cannot install the handler for disk read errors: {error}"));
     }
-    let mut cli = match Cli::read(&arguments) {
+    let grammar = Cli::grammar_for(&arguments);
+    let mut cli = match Cli::read_with(grammar.clone(), &arguments) {
         Ok(cli) => cli,
         Err(error) => {
             let exit = not_parsed(&error, &arguments);
@@ -126,7 +127,7 @@ pub fn main() -> ExitCode {
         ui.error(&failure.into());
         return Exit::Usage.into();
     }
-    for warning in &review::warnings(&arguments) {
+    for warning in &review::warnings(&grammar, &arguments) {
         ui.warn(warning);
     }
     if let Err(failure) = keys::resolve(ui, &mut cli) {

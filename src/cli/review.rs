@@ -10,17 +10,15 @@ use std::ffi::OsString;
 
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use super::grammar::Cli;
 use super::help;
 use skep_deploy::syntax::values;
 
 /// The warnings for a valid command line.
-pub fn warnings(arguments: &[OsString]) -> Vec<String> {
-    let grammar = Cli::command();
+pub fn warnings(grammar: &Command, arguments: &[OsString]) -> Vec<String> {
     let Ok(matches) = keeping_every_value(grammar.clone()).try_get_matches_from(arguments) else { return Vec::new() };
-    let mut command = &grammar;
+    let mut command = grammar;
     let mut matches = &matches;
     let mut path = Vec::new();
     while let Some((name, inner)) = matches.subcommand() {
@@ -135,12 +133,13 @@ const WITH_FIELDS: [&str; 5] = ["PORT", "MOUNT", "SECRET", "CONFIG", "NETWORK"];
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::grammar::Cli;
 
     fn check(line: &str) -> Vec<String> {
         let words = shlex::split(&format!("skep {line}")).expect(line);
         let arguments: Vec<OsString> = words.into_iter().map(OsString::from).collect();
         Cli::read(&arguments).expect(line);
-        warnings(&arguments)
+        warnings(&Cli::grammar_for(&arguments), &arguments)
     }
 
     #[test]

@@ -82,7 +82,7 @@ mod tests {
                 let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
                 let names: Vec<&str> = levels.map(|(name, _)| name).collect();
                 assert_eq!(names.join(" "), path, "{line}");
-                assert_eq!(review::warnings(&arguments), [""; 0], "{line}");
+                assert_eq!(review::warnings(&Cli::grammar_for(&arguments), &arguments), [""; 0], "{line}");
                 // The help indents by two columns and wraps at 100. A wrapped line could not be pasted.
                 assert!(line.len() <= 98 && example.purpose.len() <= 96, "{line}");
             }
