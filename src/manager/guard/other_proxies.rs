@@ -226,10 +226,12 @@ fn labels_of(spec: &ServiceSpec) -> Labels {
     let container_labels = spec.task.container().into_iter().flat_map(|container| &container.labels);
     let mut labels = Labels::new();
     for (key, value) in container_labels.chain(&spec.annotations.labels) {
-        let key = key.trim().to_ascii_lowercase();
-        if ["traefik.", "caddy", "tinyauth."].iter().any(|prefix| key.starts_with(prefix)) || key == VERIFY_CLIENT_LABEL
+        let key = key.trim();
+        let has_prefix = |prefix: &str| key.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
+        if ["traefik.", "caddy", "tinyauth."].into_iter().any(has_prefix)
+            || key.eq_ignore_ascii_case(VERIFY_CLIENT_LABEL)
         {
-            labels.insert(key, value.trim().to_ascii_lowercase());
+            labels.insert(key.to_ascii_lowercase(), value.trim().to_ascii_lowercase());
         }
     }
     labels

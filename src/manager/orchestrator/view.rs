@@ -40,7 +40,7 @@ pub(crate) struct View<'a> {
     has_one_writer: bool,
     constraints: Vec<Constraint>,
     devices: Vec<Device>,
-    template: TaskTemplate,
+    template: OnceCell<TaskTemplate>,
     probes: OnceCell<RouteProbes<'a>>,
     dependencies: OnceCell<Vec<Dependency<'a>>>,
     certificates: OnceCell<Candidates>,
@@ -113,7 +113,7 @@ impl<'a> View<'a> {
             has_one_writer: volumes::overlap::has_one_writer(state, service),
             constraints: Constraint::of(&service.spec.task),
             devices: HostAccess::of(&service.spec.annotations.labels).devices,
-            template: TaskTemplate::of(&service.spec),
+            template: OnceCell::new(),
             probes: OnceCell::new(),
             dependencies: OnceCell::new(),
             certificates: OnceCell::new(),
@@ -381,15 +381,15 @@ impl<'a> View<'a> {
 
     /// Whether the task runs what the service's spec says, in effect.
     pub fn has_template(&self, task: &Task) -> bool {
-        if let Some(pinning) = self.template.pinning_of(task, self.service) {
-            return pinning == Pinning::Met || task.spec_version == self.service.spec_version;
+        if task.spec_version == self.service.spec_version {
+            return true;
         }
-        task.spec_version == self.service.spec_version
-            || *self
-                .same_template
-                .borrow_mut()
-                .entry(task.spec_version)
-                .or_insert_with(|| self.template.is_met_by(&TaskTemplate::of_task(task, self.service)))
+        let template = self.template.get_or_init(|| TaskTemplate::of(&self.service.spec));
+        if let Some(pinning) = template.pinning_of(task, self.service) {
+            return pinning == Pinning::Met;
+        }
+        let is_met = || template.is_met_by(&TaskTemplate::of_task(task, self.service));
+        *self.same_template.borrow_mut().entry(task.spec_version).or_insert_with(is_met)
     }
 
     /// Whether an update has no reason to replace the task. A changed placement is one only where the task breaks it, or

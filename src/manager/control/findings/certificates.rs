@@ -4,23 +4,20 @@ use std::collections::BTreeSet;
 
 use super::round::{Round, Timer, Verdict};
 use super::services::{is_switched_off, stack_of};
-use crate::https::judge::{self as https, HostCertificate};
-use skep_base::sys::order::Order as _;
+use crate::https::judge::{AllRoutes, HostCertificate};
 use skep_base::types::alert::Subject;
 use skep_base::types::finding::{Cause, Finding, FindingKey, Impact};
-use skep_base::types::workload::https::route;
 use skep_base::types::workload::https::status::{self, HttpsStatus, Problem, Severity};
 
 /// Adds a verdict on the certificate of each host that has a route.
-pub(super) fn judge(round: &mut Round<'_>) {
-    let running = round.state.services().filter(|service| !is_switched_off(service));
-    let routes = running.flat_map(|service| route::of(&service.spec.annotations.labels));
-    let served: BTreeSet<String> = routes.map(|route| route.host).collect();
+pub(super) fn judge(round: &mut Round<'_>, all_routes: &AllRoutes<'_>) {
+    let running = all_routes.routed.iter().filter(|(service, _)| !is_switched_off(service));
+    let served: BTreeSet<&String> = running.flat_map(|(_, routes)| routes).map(|route| &route.host).collect();
 
-    let mut certificates = https::certificates(round.state, round.clock.wall_ms());
+    let (of_running, of_others): (Vec<_>, Vec<_>) =
+        all_routes.certificates().into_iter().partition(|certificate| served.contains(&certificate.host));
     // Judge the hosts of running services first. If hosts share a certificate, the first failing host sets the impact.
-    certificates.order_by_key(|certificate| !served.contains(&certificate.host));
-    for certificate in &certificates {
+    for certificate in of_running.iter().chain(&of_others) {
         round.wake_for_aging();
         judge_certificate(round, certificate, served.contains(&certificate.host));
     }

@@ -56,6 +56,7 @@ pub use self::lag::of_lag;
 use self::round::{LastingFailure, Round, Verdict, in_key_order};
 use self::tracker::ServiceTracker;
 use crate::controller::Clock;
+use crate::https::judge::AllRoutes;
 use crate::{backup, previews, records};
 use skep_base::sys::order::Order as _;
 use skep_base::types::alert::{AlertSettings, Subject};
@@ -75,7 +76,8 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     losses::judge(round);
     unpinned::judge(round);
     doubled::judge(round);
-    certificates::judge(round);
+    let all_routes = AllRoutes::of(round.state, round.clock.wall_ms());
+    certificates::judge(round, &all_routes);
     mounted::judge(round);
     dns::judge(round);
     network::judge(round);
@@ -89,7 +91,7 @@ pub fn judge(round: &mut Round<'_>, tracker: &mut ServiceTracker) -> Vec<Site> {
     images::judge_spares(round);
     judge_receivers(round);
     flapping::judge(round);
-    let sites = sites::judge(round, &troubles);
+    let sites = sites::judge(round, &troubles, &all_routes);
     lower_previews(round);
     sites
 }

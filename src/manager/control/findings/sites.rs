@@ -10,7 +10,7 @@ use super::services::{
     ServiceTroubles, deploy_began, is_switched_off, stack_of, subject_of, update_state, why_and_logs,
 };
 use super::{certificates, notices};
-use crate::https::judge as https;
+use crate::https::judge::{self as https, AllRoutes};
 use crate::records;
 use skep_base::types::Selector;
 use skep_base::types::alert::Subject;
@@ -23,20 +23,18 @@ use skep_base::types::workload::https::status::{self, HttpsStatus, Problem, Rout
 /// Adds the verdicts on sites and entry nodes, and returns the state of each site.
 ///
 /// The round must already have the verdicts on the services and the nodes.
-pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) -> Vec<Site> {
+pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>, routing: &AllRoutes<'_>) -> Vec<Site> {
     let state = round.state;
     let status = https::status(state, round.clock.wall_ms());
     let is_https_off = status.settings.is_none();
-    let mut routes_of = https::routes(state, round.clock.wall_ms());
 
     // Sites that are switched off need no verdict. Collect the other services with their routes.
     let mut sites = Vec::new();
     let mut served = Vec::new();
-    for service in state.services() {
-        let routes = routes_of(service);
+    for (service, routes) in routing.statuses() {
         if is_https_off || is_switched_off(service) {
             sites.extend(routes.iter().map(|route| site(service, route, SiteState::Off, None)));
-        } else if !routes.is_empty() {
+        } else {
             served.push((service, routes));
         }
     }
@@ -54,8 +52,8 @@ pub(super) fn judge(round: &mut Round<'_>, troubles: &ServiceTroubles<'_>) -> Ve
     // Judge each service, and give each of its sites the state of that site's worst problem.
     let suspects = Suspects::find(round.clock, state, troubles);
     for (service, routes) in &served {
-        let unpaused: Vec<RouteStatus> = routes.iter().filter(|route| !route.is_paused()).cloned().collect();
-        let fault = site_fault(&suspects, service, &unpaused);
+        let unpaused = routes.iter().filter(|route| !route.is_paused());
+        let fault = site_fault(&suspects, service, &route_faults(unpaused));
         let is_excused = if fault.is_none() && !route_faults(routes).is_empty() {
             // Only paused routes fail. That opens no alert, and ends none.
             round.verdicts.insert(FindingKey::Site(service.id), Verdict::Unclear);
@@ -387,7 +385,7 @@ struct RouteFault<'a> {
 }
 
 /// Returns the problems of the routes that their service causes. Warnings are left out if there is a graver problem.
-fn route_faults(routes: &[RouteStatus]) -> Vec<RouteFault<'_>> {
+fn route_faults<'a>(routes: impl IntoIterator<Item = &'a RouteStatus>) -> Vec<RouteFault<'a>> {
     let mut faults = Vec::new();
     for route in routes {
         for problem in &route.problems {
@@ -403,8 +401,7 @@ fn route_faults(routes: &[RouteStatus]) -> Vec<RouteFault<'_>> {
 }
 
 /// Describes the routes of a service that fail because of its tasks. Returns `None` if no route fails for that reason.
-fn site_fault(suspects: &Suspects<'_>, service: &Service, routes: &[RouteStatus]) -> Option<Finding> {
-    let faults = route_faults(routes);
+fn site_fault(suspects: &Suspects<'_>, service: &Service, faults: &[RouteFault<'_>]) -> Option<Finding> {
     let first = *faults.first()?;
     let is_down = first.problem.severity != Severity::Warning;
     let failing_routes: Vec<&RouteStatus> = faults.iter().map(|fault| fault.route).collect();

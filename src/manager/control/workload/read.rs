@@ -144,7 +144,11 @@ fn http_routes(state: &State, now_ms: u64, wanted: &Filter, after: Option<Object
     let mut last = None;
     let page = page(state, Kind::Service, &filter::selectors(wanted), after, |stored| match &stored.object {
         Object::Service(service) if bytes < PAGE_BYTES && filter::matches(wanted, &stored.object) => {
-            let json = serde_json::json!(Some(routes_of(service)).filter(|routes| !routes.is_empty())?).to_string();
+            let routes = routes_of(service);
+            if routes.is_empty() {
+                return None;
+            }
+            let json = serde_json::to_string(&routes).expect("the keys of a status are strings");
             bytes += json.len();
             last = Some(service.id);
             Some(json)

@@ -3,6 +3,7 @@
 //! `https status`, `route ls`, `service why`, `doctor`, a deploy and the status page all show this one judgement. It is
 //! a pure function of [`Facts`], and probes nothing: the entry nodes and the leader have stored what they saw.
 
+mod all_routes;
 mod certificates;
 mod dns;
 mod entry;
@@ -18,6 +19,7 @@ mod visits;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::all_routes::{AllRoutes, HostCertificate};
 pub use self::dns::status as dns_status;
 pub use self::entry::of_report;
 pub use self::mounted::{MountProblem, mounts};
@@ -29,7 +31,7 @@ use skep_base::types::object::{Node, NodeState, Service};
 use skep_base::types::record::{Record as _, StoredRecord};
 use skep_base::types::workload::Backend;
 use skep_base::types::workload::https::HttpsSettings;
-use skep_base::types::workload::https::certificate::{Certificate, Order, Source};
+use skep_base::types::workload::https::certificate::{Certificate, Order};
 use skep_base::types::workload::https::dns::DnsSettings;
 use skep_base::types::workload::https::entry::{BackendFault, EntryReport, FloatingState, ProbeResult, RouteFault};
 use skep_base::types::workload::https::index::CertificateIndex;
@@ -65,6 +67,8 @@ pub struct Facts<'a> {
     pub advice: BTreeMap<String, RenewalAdvice>,
     /// The certificates from earlier authorities.
     pub former_certificates: CertificateIndex,
+    /// The pauses, by host.
+    pub pauses: BTreeMap<String, Pause>,
 }
 
 /// What the store says about the tasks and the secret of one route.
@@ -79,20 +83,6 @@ pub struct RouteFacts {
     /// Whether the secret that `auth=` names does not exist.
     pub lacks_secret: bool,
     pub has_costly_hash: bool,
-}
-
-/// The certificate of a host that has a route.
-pub struct HostCertificate<'a> {
-    pub host: String,
-    pub service: &'a Service,
-    /// The certificate's name if the user has added it. `None` if skep gets it.
-    pub own: Option<String>,
-    /// When the certificate expires. `None` if the host has no certificate.
-    pub not_after: Option<Timestamp>,
-    pub problem: Option<Problem>,
-    /// The earliest time at which the problem can have begun. It is when the host's order was created or, without an
-    /// order, when the service was last written. It is never earlier than the last write of the HTTPS settings.
-    pub stored: Timestamp,
 }
 
 /// Judges routes. It judges the entry nodes only once, for all routes.
@@ -131,6 +121,7 @@ impl<'a> Facts<'a> {
             has_dns_provider: records::of_kind(state, DnsSettings::KIND).next().is_some(),
             former_certificates: records::list::<FormerCertificates>(state).flat_map(|it| it.certificates).collect(),
             advice: records::list::<RenewalAdvice>(state).map(|advice| (advice.host.clone(), advice)).collect(),
+            pauses: records::list::<Pause>(state).map(|pause| (pause.host.clone(), pause)).collect(),
             ..Self::of_entry_nodes(state, now_ms)
         }
     }
@@ -159,80 +150,8 @@ pub fn routes(state: &State, now_ms: u64) -> impl FnMut(&Service) -> Vec<RouteSt
         if routes.is_empty() {
             return Vec::new();
         }
-        let judge = judge.get_or_insert_with(|| Judge::of_routes(state, now_ms));
-        let backends = backends::of(state, service, &routes);
-        let round = super::visit_round(state, service);
-        let protected = ProtectedRoute::among(&service.spec, &routes);
-        let mut statuses = Vec::new();
-        for route in &routes {
-            // A redirect has no port, and so no backends.
-            let ready_backends: &[Backend] = match route.port().and_then(|port| backends.get(&port)) {
-                Some(port_backends) => port_backends,
-                None => &[],
-            };
-            let route_facts = judge.route_facts(state, service, route, ready_backends);
-            let mut status = judge.route(service, route, route_facts);
-            if let Some(pause) = records::get::<Pause>(state, &route.host) {
-                status.problems.insert(0, pause_problem(&pause));
-            }
-            status.problems.extend(login::problem(judge, state, route));
-            status.problems.extend(exposure::problems(service, route, &routes, &protected, &judge.definitions));
-            status.problems.order_by_key(|problem| Reverse(problem.severity));
-            status.visit = visits::of(judge, service, &status, round);
-            statuses.push(status);
-        }
-        statuses
+        judge.get_or_insert_with(|| Judge::of_routes(state, now_ms)).routes(state, service, &routes)
     }
-}
-
-/// Judges the certificate of each routed host as [`routes`] does, but without looking at any task. The list is in order
-/// of host, and empty while HTTPS is off.
-pub fn certificates(state: &State, now_ms: u64) -> Vec<HostCertificate<'_>> {
-    if records::of_kind(state, HttpsSettings::KIND).next().is_none() {
-        return Vec::new();
-    }
-    let judge = Judge::new(Facts::of_routes(state, now_ms));
-    let facts = &judge.facts;
-
-    // If several services have routes on one host, the last of them represents the host.
-    let mut service_by_host = BTreeMap::new();
-    let mut direct_hosts = BTreeSet::new();
-    for service in state.services() {
-        for route in route::of(&service.spec.annotations.labels) {
-            if route.is_for_challenges() {
-                continue;
-            }
-            if !route.is_behind_front {
-                direct_hosts.insert(route.host.clone());
-            }
-            service_by_host.insert(route.host, service);
-        }
-    }
-
-    let mut host_certificates = Vec::new();
-    for (host, service) in service_by_host {
-        let served = facts.served(&host);
-        let user_certificate = served.filter(|served| served.source == Source::Own);
-        let order_meta = facts.orders.get(&host).and_then(|order| records::meta(state, order));
-        let needed_since = match order_meta {
-            Some(order_meta) => order_meta.created_at,
-            None => service.meta.updated_at,
-        };
-        let problem = if direct_hosts.contains(&host) {
-            certificates::problem(&judge, &host, served)
-        } else {
-            certificates::problem_behind_front(&judge, &host, served)
-        };
-        host_certificates.push(HostCertificate {
-            service,
-            own: user_certificate.map(|certificate| certificate.name.clone()),
-            not_after: served.map(|served| served.not_after),
-            problem,
-            stored: needed_since.max(facts.settings_written_at),
-            host,
-        });
-    }
-    host_certificates
 }
 
 impl<'a> Judge<'a> {
@@ -251,6 +170,32 @@ impl<'a> Judge<'a> {
             judge.definitions.add(&service.spec);
         }
         judge
+    }
+
+    /// Judges `routes`, which are those of the service.
+    fn routes(&self, state: &State, service: &Service, routes: &[HttpRoute]) -> Vec<RouteStatus> {
+        let backends = backends::of(state, service, routes);
+        let round = super::visit_round(state, service);
+        let protected = ProtectedRoute::among(&service.spec, routes);
+        let mut statuses = Vec::new();
+        for route in routes {
+            // A redirect has no port, and so no backends.
+            let ready_backends: &[Backend] = match route.port().and_then(|port| backends.get(&port)) {
+                Some(port_backends) => port_backends,
+                None => &[],
+            };
+            let route_facts = self.route_facts(state, service, route, ready_backends);
+            let mut status = self.route(service, route, route_facts);
+            if let Some(pause) = self.facts.pauses.get(&route.host) {
+                status.problems.insert(0, pause_problem(pause));
+            }
+            status.problems.extend(login::problem(self, state, route));
+            status.problems.extend(exposure::problems(service, route, routes, &protected, &self.definitions));
+            status.problems.order_by_key(|problem| Reverse(problem.severity));
+            status.visit = visits::of(self, service, &status, round);
+            statuses.push(status);
+        }
+        statuses
     }
 
     /// Reads the facts of one route from the store. `ready` has the route's backends.

@@ -67,6 +67,7 @@ impl Swarm {
             orders: swarm.order.into_iter().map(|it| (it.host.clone(), it)).collect(),
             certificates: swarm.certificate.into_iter().collect(),
             has_dns_provider: false,
+            pauses: Default::default(),
             front_hosts: Default::default(),
             former_certificates: swarm.former.into_iter().collect(),
             advice: swarm.advice.into_iter().map(|it| (it.host.clone(), it)).collect(),

@@ -5,6 +5,9 @@
 
 /// Returns the name in lower-case ASCII. Returns `None` if it has a character that this module cannot convert.
 pub fn to_ascii(name: &str) -> Option<String> {
+    if name.is_ascii() {
+        return Some(name.to_ascii_lowercase());
+    }
     let mut labels = Vec::new();
     for label in name.split('.') {
         if label.is_ascii() {

@@ -73,7 +73,8 @@ pub fn parse(text: &str) -> Result<Vec<HttpRoute>, String> {
     if route.is_public && route.is_protected() {
         return Err("public=true contradicts auth=, forward-auth= and allow=; to protect the route, remove it".into());
     }
-    Ok(hosts.into_iter().map(|host| HttpRoute { host, ..route.clone() }).collect())
+    let copies = std::iter::repeat_n(route, hosts.len());
+    Ok(copies.zip(hosts).map(|(route, host)| HttpRoute { host, ..route }).collect())
 }
 
 /// Returns the text of a valid label in the form to which options can be appended.
@@ -83,6 +84,9 @@ pub fn long_form(text: &str) -> String {
 
 /// Returns the secret of `auth=` and the config of `error-page=` in the text of a valid label.
 pub fn data(text: &str) -> Vec<(Kind, String)> {
+    if !text.contains('=') {
+        return Vec::new();
+    }
     let label_fields = fields(text).unwrap_or_default();
     label_fields.into_iter().filter_map(|(key, name)| Some((kind_named_by(key)?, name))).collect()
 }
