@@ -125,7 +125,12 @@ pub fn publishers<'a>(state: &'a State, settings: &HttpsSettings) -> Vec<(&'a Se
 
 /// The routes of a set of services, by host. `stack deploy` uses it to find conflicts before it writes any service.
 #[derive(Default)]
-pub struct Holders<'a>(BTreeMap<String, Vec<Holder<'a>>>);
+pub struct Holders<'a> {
+    by_host: BTreeMap<String, Vec<Holder<'a>>>,
+    /// The host of each route of a service, by the service's name.
+    hosts_by_service: BTreeMap<&'a str, Vec<String>>,
+    route_count: usize,
+}
 
 /// One route on a host, and the service that has it.
 struct Holder<'a> {
@@ -148,13 +153,16 @@ impl<'a> Holders<'a> {
         let service = spec.annotations.name.as_str();
         let stack = stack_of(spec);
         for HttpRoute { host, path, is_shared, .. } in route::of(&spec.annotations.labels) {
-            self.0.entry(host).or_default().push(Holder { service, stack, path, is_shared });
+            self.hosts_by_service.entry(service).or_default().push(host.clone());
+            self.by_host.entry(host).or_default().push(Holder { service, stack, path, is_shared });
+            self.route_count += 1;
         }
     }
 
     pub fn remove(&mut self, service: &str) {
-        for holders in self.0.values_mut() {
-            holders.retain(|holder| holder.service != service);
+        for host in self.hosts_by_service.remove(service).unwrap_or_default() {
+            self.by_host.entry(host).or_default().retain(|holder| holder.service != service);
+            self.route_count -= 1;
         }
     }
 
@@ -176,8 +184,8 @@ impl<'a> Holders<'a> {
         }
 
         // The swarm must have room for the routes. A spec without routes is never refused.
-        let other_route_count = self.0.values().flatten().filter(|holder| holder.service != name).count();
-        let count = other_route_count + routes.len();
+        let replaced_count = self.hosts_by_service.get(name).map_or(0, Vec::len);
+        let count = self.route_count - replaced_count + routes.len();
         if count > MAX_PER_SWARM && !routes.is_empty() {
             let status = invalid(format!("the swarm would have {count} routes, and the limit is {MAX_PER_SWARM}"));
             return Err(Clash { holder: None, status: status.with_hint("`skep route ls` lists them") });
@@ -209,7 +217,7 @@ impl<'a> Holders<'a> {
         if is_shared {
             return Ok(());
         }
-        for other_host in self.0.keys() {
+        for other_host in self.by_host.keys() {
             let is_covered = wildcard_over(other_host).as_deref() == Some(host);
             if is_covered && let Some(holder) = self.foreign_holder(other_host, service, stack) {
                 let hint = "add shared=true to this route; a host with a route of its own keeps it".to_owned();
@@ -231,7 +239,7 @@ impl<'a> Holders<'a> {
 
     /// Returns the routes on exactly this host.
     fn on_host<'s>(&'s self, host: &str) -> std::slice::Iter<'s, Holder<'a>> {
-        self.0.get(host).map(Vec::as_slice).unwrap_or_default().iter()
+        self.by_host.get(host).map(Vec::as_slice).unwrap_or_default().iter()
     }
 }
 

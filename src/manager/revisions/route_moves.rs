@@ -14,13 +14,16 @@ use skep_base::types::workload::https::route::{self, HttpRoute};
 /// `declared` has the services that are to be written. `deployed` has all services of the swarm, including those that
 /// the deploy prunes.
 pub fn check_moves(declared: &[PlannedService<'_>], deployed: &[Service]) -> Result<(), Status> {
+    let declared_routes = all_routes(declared.iter().map(|service| service.spec));
+    if !declared_routes.iter().any(HttpRoute::is_protected) {
+        return Ok(());
+    }
     let mut routes_by_holder = Vec::new();
     for service in deployed {
         let annotations = &service.spec.annotations;
         routes_by_holder.push((annotations.name.as_str(), route::of(&annotations.labels)));
     }
-    let deployed_routes = all_routes(deployed.iter().map(|service| &service.spec));
-    let declared_routes = all_routes(declared.iter().map(|service| service.spec));
+    let deployed_routes: Vec<HttpRoute> = routes_by_holder.iter().flat_map(|(_, routes)| routes).cloned().collect();
 
     for service in declared {
         let annotations = &service.spec.annotations;

@@ -274,9 +274,12 @@ fn resembled_setting(key: &str) -> Option<&'static str> {
         return None;
     }
     let typed = key.to_ascii_lowercase().replace(['_', '-'], ".");
-    let is_near =
-        |own: &&str| own.len().abs_diff(typed.len()) <= 1 && strsim::osa_distance(&own.replace('-', "."), &typed) <= 1;
-    ALL.iter().map(|label| label.key).find(is_near)
+    // One slip changes the length by at most one, and leaves one end as it is. The distance is slow to compute.
+    let may_be_near = |own: &&str| {
+        own.len().abs_diff(typed.len()) <= 1 && (typed.starts_with('s') || own.bytes().last() == typed.bytes().last())
+    };
+    let is_near = |own: &&str| strsim::osa_distance(&own.replace('-', "."), &typed) <= 1;
+    ALL.iter().map(|label| label.key).filter(may_be_near).find(is_near)
 }
 
 #[cfg(test)]

@@ -277,7 +277,8 @@ fn user_of(stores: &Stores, store: &Store, name: &str) -> Option<String> {
 fn builtin_tasks(data_dir: &Path) -> Vec<(PathBuf, Plan)> {
     let layout = Layout::of(data_dir);
     let dirs = layout.task_ids().unwrap_or_default().into_iter().map(|id| layout.task(id));
-    let live = dirs.filter(|dir| Record::load(dir).is_some_and(|record| !record.status.state.is_terminal()));
+    let containers = dirs.filter(|dir| Bundle(dir).exists());
+    let live = containers.filter(|dir| Record::load(dir).is_some_and(|record| !record.status.state.is_terminal()));
     live.filter_map(|dir| Bundle(&dir).plan().ok().map(|plan| (dir, plan))).collect()
 }
 
