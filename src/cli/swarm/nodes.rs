@@ -460,8 +460,12 @@ fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Res
     if !context.ui.shows_progress(false) || !members.iter().any(|member| member.role == MemberRole::Voter) {
         return Ok(());
     }
-    // The table is worth showing even if the findings cannot be read.
-    let found = context.client.findings(context.timeout).unwrap_or_default();
+    // The findings name the managers that are behind, which a lone manager never is. The table is worth showing even if
+    // they cannot be read.
+    let found = match members {
+        [_] => Default::default(),
+        _ => context.client.findings(context.timeout).unwrap_or_default(),
+    };
     let voters = status::Voters::of(members, &found);
     let mut line = voters.tolerance();
     if !voters.is_complete() {

@@ -18,6 +18,7 @@ use skep_manager::notify::{judgement, open_alerts, site_counts};
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
+    context.client.remember_reads();
     if context.is_remote() {
         context.ahead(|context| {
             let _ = context.query(QueryKind::Status);

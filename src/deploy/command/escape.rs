@@ -6,7 +6,15 @@ pub use skep_base::outbound::is_unsafe;
 
 /// One line of what others have stored, without unsafe characters.
 pub fn clean(text: &str) -> String {
+    if is_printable_ascii(text.as_bytes()) {
+        return text.to_owned();
+    }
     text.trim_end_matches('\n').replace(is_unsafe, "\u{FFFD}")
+}
+
+/// Whether the text needs no cleaning, as nearly all text does. This is much faster than looking at each character.
+pub fn is_printable_ascii(text: &[u8]) -> bool {
+    text.iter().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
 /// [`clean`] for text whose line breaks and tabs are meant.

@@ -52,6 +52,9 @@ pub fn last_lines(client: &mut Client, task: ObjectId) -> Vec<String> {
 /// other unsafe character.
 pub fn sanitize(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(bytes));
+    if super::escape::is_printable_ascii(text.as_bytes()) {
+        return text.into_owned();
+    }
     let mut clean = String::with_capacity(text.len());
     let mut rest = &*text;
     while let Some((before, after)) = rest.split_once(|character| character != '\t' && is_unsafe(character)) {

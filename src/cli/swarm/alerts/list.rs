@@ -41,6 +41,7 @@ pub fn run(context: &mut CommandContext, format: &FormatArg) -> Ended {
         // The leader was lost a moment ago, so read this manager's own copy of the store instead.
         Err(failure) if failure.exit == Exit::Unavailable && !context.stale => {
             context.stale = true;
+            context.client.forget_reads();
             read(context, is_warned)?
         }
         listing => listing?,
@@ -55,6 +56,17 @@ pub fn run(context: &mut CommandContext, format: &FormatArg) -> Ended {
 
 /// Reads the listing from the connected manager. It warns if the manager has no leader or is on standby.
 fn read(context: &mut CommandContext, is_warned: bool) -> Result<Listing, Failure> {
+    context.client.remember_reads();
+    context.ahead(|context| {
+        let _ = context.client.query(QueryKind::Status, true, context.timeout);
+        let _ = context.client.records::<Alert>("", true, context.timeout);
+        let _ = context.client.findings(context.timeout);
+        let _ = read_all::<AlertSettings>(context);
+        is_on_standby(context);
+        let _ = read_all::<Delivery>(context);
+        let _ = read_all::<Silence>(context);
+        let _ = read_all::<Receiver>(context);
+    });
     let Answer::Status(status) = context.client.query(QueryKind::Status, true, context.timeout)? else {
         return Err(Failure::internal("the node did not answer with its status"));
     };

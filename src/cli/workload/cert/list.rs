@@ -34,6 +34,13 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     for record in client.records::<Order>("", stale, timeout)? {
         orders.insert(Certificate::managed_name(&record.value.host), record.value);
     }
+    client.ahead(|client| {
+        let _ = client.records::<Certificate>("", stale, timeout);
+        let _ = visible_records::<RenewalAdvice>(client, freshness, timeout);
+        let _ = visible_records::<DnsSettings>(client, freshness, timeout);
+        let _ = client.record::<HttpsSettings>(HttpsSettings::KEY, stale, timeout);
+        let _ = client.services(&Filter::default(), stale, timeout);
+    });
     let certificates: CertificateIndex =
         client.records::<Certificate>("", stale, timeout)?.into_iter().map(|record| record.value).collect();
     let mut advice = BTreeMap::new();
@@ -59,8 +66,10 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
     }
     // The leader renews no certificate for a route with `tls=front`, although the route uses it.
     let mut wanted = used.clone();
-    let front_hosts = route::front_hosts(services.iter().map(|summary| &summary.service));
-    for route in services.iter().flat_map(|summary| route::of(&summary.service.spec.annotations.labels)) {
+    let routes: Vec<_> =
+        services.iter().flat_map(|summary| route::of(&summary.service.spec.annotations.labels)).collect();
+    let front_hosts = routes.iter().filter(|route| route.is_behind_front).map(|route| route.host.clone()).collect();
+    for route in &routes {
         if is_on
             && let Some(served) =
                 Certificate::served_for(certificates.covering(&route.host), &route.host, &front_hosts, now)
@@ -106,18 +115,26 @@ pub fn run(context: &mut CommandContext, is_quiet: bool, format: &FormatArg) -> 
         let is_used = false;
         rows.push(row(&placeholder, None, state, is_used, Some(&order)));
     }
-    let document = json!(rows);
+
+    if let Some(format) = format.get(is_quiet) {
+        return format.print_own(ui, &COLUMNS, &flattened(rows));
+    }
+    let text = |rows| {
+        if is_quiet {
+            Text::of(certificates.all().iter().map(|it| &it.name))
+        } else {
+            Text::table(&COLUMNS, &flattened(rows))
+        }
+    };
+    ui.report_from(rows, Value::Array, text)?;
+    DONE
+}
+
+fn flattened(mut rows: Vec<Value>) -> Vec<Value> {
     for row in &mut rows {
         flatten(row);
     }
-
-    if let Some(format) = format.get(is_quiet) {
-        return format.print_own(ui, &COLUMNS, &rows);
-    }
-    let text =
-        if is_quiet { Text::of(certificates.all().iter().map(|it| &it.name)) } else { Text::table(&COLUMNS, &rows) };
-    ui.report(&document, text)?;
-    DONE
+    rows
 }
 
 /// Reads the records of a kind. A user who may not read that kind gets none.

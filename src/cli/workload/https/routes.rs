@@ -45,18 +45,22 @@ pub fn list(context: &mut CommandContext, args: &LsArgs) -> Ended {
         }
     }
     let mut routes = context.client.http_routes(&parse::filters(&service_terms)?, context.stale, context.timeout)?;
-    routes.retain(|route| matches(&args.filter, &row(route)));
+    if !args.filter.is_empty() {
+        routes.retain(|route| matches(&args.filter, &row(route)));
+    }
 
     if let Some(format) = args.format.get(args.quiet) {
         let rows: Vec<_> = routes.iter().map(row).collect();
         return format.print_own(&context.ui, &COLUMNS, &rows);
     }
-    let text = if args.quiet {
-        Text::of(routes.iter().map(|route| &route.url))
-    } else {
-        Text::table(&COLUMNS, &routes.iter().map(row_for_people).collect::<Vec<_>>())
+    let text = |routes: &[RouteStatus]| {
+        if args.quiet {
+            Text::of(routes.iter().map(|route| &route.url))
+        } else {
+            Text::table(&COLUMNS, &routes.iter().map(row_for_people).collect::<Vec<_>>())
+        }
     };
-    context.ui.report(&routes.iter().map(row).collect(), text)?;
+    context.ui.report_from(routes.as_slice(), |routes| routes.iter().map(row).collect(), text)?;
     if !args.quiet {
         let problems = distinct(routes.iter().flat_map(|route| &route.problems));
         for problem in problems.iter().take(TOLD_PROBLEMS) {
