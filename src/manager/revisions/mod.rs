@@ -44,6 +44,7 @@ use crate::volumes::stacks;
 use crate::{previews, records};
 use skep_base::types::access::Principal;
 use skep_base::types::object::Service;
+use skep_base::types::record::Record as _;
 use skep_base::types::workload::handover::{StoredHandover, Unfinished};
 use skep_base::types::workload::revision::{
     DeniedDeploy, DeployOutcome, DeployStep, DisplacedWork, GitCommit, LEASE_MS, LeaseAction, Purpose, StackHistory,
@@ -231,6 +232,9 @@ fn begin(state: &State, lease: &StackLease, abandoned: Option<StackLease>) -> Re
     if !has_valid_length || lease.stack.contains('/') {
         return Err(Status::new(Code::InvalidArgument, format!("{:.80?} is not a valid stack name", lease.stack)));
     }
+    if lease.purpose == Purpose::Deploy {
+        check_room_for_stack(state, &lease.stack, MAX_STACKS)?;
+    }
     let mut operations = records::put(state, lease)?;
     operations.extend(stacks::remember(state, &lease.stack));
     if let Some(abandoned) = abandoned {
@@ -241,6 +245,15 @@ fn begin(state: &State, lease: &StackLease, abandoned: Option<StackLease>) -> Re
         operations.extend(history::record(state, lease, DeployOutcome::Found, Sequel::None));
     }
     Ok(operations)
+}
+
+/// Refuses the first deploy of a stack if `limit` stacks have a history. That also bounds their former specs and rollouts.
+fn check_room_for_stack(state: &State, stack: &str, limit: usize) -> Result<(), Status> {
+    if records::exists::<StackHistory>(state, stack) || records::of_kind(state, StackHistory::KIND).count() < limit {
+        return Ok(());
+    }
+    let status = Status::new(Code::FailedPrecondition, format!("a swarm has at most {limit} stacks"));
+    Err(status.with_hint("`skep stack rm STACK` removes one, with its history"))
 }
 
 /// Returns the operations that end a lease. After a deploy or a rollback, they record a revision with `outcome`. After
@@ -339,3 +352,24 @@ fn expired() -> Status {
 }
 
 const MAX_NAME_BYTES: usize = 255;
+const MAX_STACKS: usize = 10_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Swarm;
+    use skep_base::types::{Lineage, NodeId};
+
+    #[test]
+    fn a_swarm_that_is_full_of_stacks_still_deploys_those_that_it_has() {
+        let mut swarm = Swarm::with(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 1);
+        for stack in ["shop", "blog"] {
+            let history = StackHistory { stack: stack.to_owned(), ..StackHistory::default() };
+            swarm.write(records::put_admitted(&swarm.state, &history));
+        }
+        let check = |stack, limit| check_room_for_stack(&swarm.state, stack, limit).map_err(|status| status.message);
+        assert_eq!(check("wiki", 3), Ok(()));
+        assert_eq!(check("wiki", 2), Err("a swarm has at most 2 stacks".to_owned()));
+        assert_eq!(check("shop", 1), Ok(()));
+    }
+}

@@ -1,4 +1,4 @@
-//! Judges the room that is left for secrets, configs, services, extensions and tokens.
+//! Judges the room that is left in the totals of `control::room`.
 
 use super::round::Round;
 use crate::control::room::{NEARLY_FULL_PERCENT, TOTALS};
