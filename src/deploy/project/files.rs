@@ -153,6 +153,10 @@ impl Files for Reader {
     fn data(&self, path: &Path, limit: usize) -> Result<Vec<u8>, Status> {
         Disk.data(path, limit)
     }
+
+    fn size_bytes(&self, path: &Path) -> Option<u64> {
+        Disk.size_bytes(path)
+    }
 }
 
 /// Returns the environment variables of this process. Variables that are not valid UTF-8 are left out.
@@ -251,6 +255,10 @@ fn source(path: &Path) -> Result<Source, Failure> {
 pub struct Disk;
 
 impl Files for Disk {
+    fn size_bytes(&self, path: &Path) -> Option<u64> {
+        Some(path.metadata().ok()?.len())
+    }
+
     fn exists(&self, path: &Path) -> bool {
         path.exists()
     }

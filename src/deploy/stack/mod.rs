@@ -146,6 +146,10 @@ pub trait Files {
     fn env_file(&self, path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, Status>;
     /// Returns the bytes of a file. It fails if the file has `limit` bytes or more.
     fn data(&self, path: &Path, limit: usize) -> Result<Vec<u8>, Status>;
+    /// Returns the size of a file, if it is known without reading the file.
+    fn size_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// The objects that a stack should consist of. They refer to each other by name.

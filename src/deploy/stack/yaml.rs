@@ -128,6 +128,10 @@ impl<'a> Reader<'a> {
 
     fn syntax_error(&self, error: &ScanError) -> Status {
         let location = Location { line: error.marker().line(), ..self.location.clone() };
+        // The scanner reads ahead, and so can reach its own limit on nesting before this reader reaches a lower one.
+        if matches!(error.kind(), granit_parser::ErrorKind::RecursionLimitExceeded) {
+            return too_deep(&location);
+        }
         if let Some(line) = self.line_of_tab(error) {
             let error = Location { line, ..location }.error("not valid YAML: the line is indented with a tab");
             return error.with_hint("indent with spaces");
@@ -262,7 +266,7 @@ impl<'a> Reader<'a> {
         self.values += 1;
         self.bytes += bytes;
         if depth > MAX_DEPTH {
-            return Err(self.location.error(format!("values are nested more than {MAX_DEPTH} deep")));
+            return Err(too_deep(&self.location));
         }
         if self.values > MAX_VALUES || self.bytes > MAX_EXPANDED_BYTES {
             let limit = format!("{MAX_VALUES} values or {} MiB", MAX_EXPANDED_BYTES >> 20);
@@ -414,6 +418,10 @@ pub fn to_json(node: &Node) -> serde_json::Value {
     }
 }
 
+fn too_deep(at: &Location) -> Status {
+    at.error(format!("values are nested more than {MAX_DEPTH} deep"))
+}
+
 const MERGE_KEY: &str = "<<";
 const MAX_DEPTH: usize = 64;
 pub const MAX_VALUES: usize = 250_000;
@@ -471,6 +479,8 @@ mod tests {
         assert!(chain("x", "[*,*,*,*,*,*,*,*,*]", 12).contains("exceeds 250000 values"));
         assert!(chain(&"x".repeat(100_000), "[*,*,*,*,*,*,*,*,*]", 3).contains("or 16 MiB"));
         assert!(chain("x", "[[[[*]]]]", 20).contains("nested more than 64 deep"));
-        assert!(check(&"- ".repeat(100_000)).is_err());
+        for opening in ["- ", "["] {
+            assert!(check(&opening.repeat(100_000)).is_err_and(|error| error.contains("nested more than 64 deep")));
+        }
     }
 }

@@ -135,14 +135,19 @@ impl<'a> Converter<'a> {
             let volume = self.volume(key, node)?;
             self.volumes.insert(key.clone(), volume);
         }
+        let mut declarations = Vec::new();
         for (kind, section) in [(Kind::Secret, "secrets"), (Kind::Config, "configs")] {
             for (key, node) in fields.named(section)? {
                 if kind == Kind::Secret && self.project.is_up && build::is_only_for_builds(self.project, key) {
                     continue;
                 }
-                let definition = self.secret_or_config(kind, key, node)?;
-                self.data.insert((kind, key.clone()), definition);
+                declarations.push((kind, key, node));
             }
+        }
+        self.check_size_of_files(declarations.iter().map(|(_, _, node)| *node))?;
+        for (kind, key, node) in declarations {
+            let definition = self.secret_or_config(kind, key, node)?;
+            self.data.insert((kind, key.clone()), definition);
         }
         Ok(fields.named("services")?.collect())
     }

@@ -87,6 +87,20 @@ impl Converter<'_> {
         })
     }
 
+    /// Refuses secrets and configs whose files are too large together, before any of them is read into memory.
+    pub(super) fn check_size_of_files<'n>(&self, declarations: impl Iterator<Item = &'n Node>) -> Result<(), Status> {
+        let Some(files) = self.files else { return Ok(()) };
+        let mut total_bytes = 0;
+        for node in declarations {
+            let path = node.get("file").and_then(|file| file.text().ok());
+            let bytes = path.and_then(|path| files.size_bytes(Path::new(path))).unwrap_or(0);
+            // A file that is too large by itself has a message of its own.
+            total_bytes += bytes.min(MAX_CONFIG_BYTES as u64) as usize;
+            check_total(total_bytes, node)?;
+        }
+        Ok(())
+    }
+
     /// Reads the top-level secret or config `key`. Its data is read too, unless the project is only being checked.
     pub(super) fn secret_or_config(&mut self, kind: Kind, key: &str, node: &Node) -> Result<DataDefinition, Status> {
         let declaration = fields::read(node, |fields| self.data_declaration(kind, key, fields))?;
@@ -150,10 +164,7 @@ impl Converter<'_> {
         }
 
         self.data_bytes += spec.data.0.len();
-        if self.data_bytes > MAX_DATA_BYTES {
-            let why = format!("the secrets and configs of a stack hold at most {} MiB", MAX_DATA_BYTES >> 20);
-            return Err(at.error(why).with_hint("declare a file once, and name it in each service"));
-        }
+        check_total(self.data_bytes, at)?;
         checks::check_data(kind, &spec.annotations, spec.templating.as_ref(), &spec.data.0)
             .map_err(refused_at(&at.location))?;
         Ok(())
@@ -215,6 +226,14 @@ struct DataDeclaration<'a> {
     template_driver: Option<String>,
     /// Each key that says where the data comes from, such as `file`, with the key's value.
     sources: Vec<(&'static str, &'a Node)>,
+}
+
+fn check_total(data_bytes: usize, at: &Node) -> Result<(), Status> {
+    if data_bytes <= MAX_DATA_BYTES {
+        return Ok(());
+    }
+    let why = format!("the secrets and configs of a stack hold at most {} MiB", MAX_DATA_BYTES >> 20);
+    Err(at.error(why).with_hint("declare a file once, and name it in each service"))
 }
 
 /// Returns the keys that can say where the data of a secret or config comes from. Only a config can have `content`.

@@ -299,6 +299,8 @@ fn copies_of_a_large_declaration_are_refused_with_the_limit() {
     let configs: String = (0..3000).map(|number| format!("  c{number}: {{file: large}}\n")).collect();
     let text = format!("services: {{a: {{image: i}}}}\nconfigs:\n{configs}");
     assert!(load(&[&text]).is_err_and(|error| error.contains("at most 256 MiB")));
+    // These files have a size, and cannot be read.
+    assert!(load(&[&text.replace("large", "unread")]).is_err_and(|error| error.contains("at most 256 MiB")));
 }
 
 #[test]

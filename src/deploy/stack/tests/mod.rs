@@ -28,6 +28,10 @@ impl Files for Directory {
         Ok(String::from_utf8(self.data(path, 0)?).unwrap().lines().map(str::to_owned).collect())
     }
 
+    fn size_bytes(&self, path: &Path) -> Option<u64> {
+        path.ends_with("unread").then_some(100_000)
+    }
+
     fn data(&self, path: &Path, _: usize) -> Result<Vec<u8>, Status> {
         match path.to_str().unwrap() {
             "/srv/app/vars" => Ok(b"A=file\nB=file".to_vec()),
