@@ -108,6 +108,8 @@ impl Tunnel {
             self.state = state;
             self.is_saved = false;
             self.check_at = Instant::default();
+            // A peer may have another key or address.
+            self.probes.make_all_due();
         }
     }
 

@@ -122,7 +122,7 @@ impl Peers {
     }
 }
 
-/// Keep-alives hold a NAT's mapping open while no shim sends probes.
+/// Keep-alives hold a NAT's mapping open between probes, and while no shim runs.
 fn setting(key: &str, allowed: Ipv4Addr, endpoint: Option<SocketAddr>) -> String {
     let endpoint = endpoint.map(|endpoint| format!(" endpoint {endpoint}")).unwrap_or_default();
     format!("peer {key}{endpoint} allowed-ips {allowed}/32 persistent-keepalive 25")

@@ -1,8 +1,12 @@
-//! Sends each peer a full-sized echo request through the tunnel, and also a small one unless the last was answered. WireGuard itself
-//! reports no failure.
+//! Sends echo requests to the peers through the tunnel, because WireGuard itself reports no failure. A full-sized request tests
+//! the path's MTU, and a small one tells a silent peer from a path that drops large packets.
+//!
+//! A peer is asked in each tick until it answers. After that it is asked rarely, unless the tunnel is busy. A large request in each
+//! tick would cost an idle node 8 GB a month for each peer.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -22,6 +26,17 @@ pub struct Probes {
     peers: BTreeMap<Ipv4Addr, (NodeId, Health)>,
     /// The size of the large requests.
     mtu: u32,
+    /// The counters of the namespace's links. An open file of `/proc/net` stays with the namespace in which it was opened.
+    counters: Option<File>,
+    /// The packets that had been sent when all peers were last made due.
+    sent_packets: u64,
+}
+
+/// The requests that a peer gets in one tick.
+#[derive(Clone, Copy, Debug, Default)]
+struct Requests {
+    small: bool,
+    large: bool,
 }
 
 /// Counts ticks, so a thread that was held up takes nobody for silent.
@@ -37,12 +52,16 @@ struct Health {
     is_back: bool,
     /// Its first request has had no answer for a whole tick.
     is_late: bool,
+    /// The ticks until a request of each size is due, while the peer answers.
+    ticks_to_small: u32,
+    ticks_to_large: u32,
 }
 
 impl Probes {
     /// Asks new peers at once.
     pub fn set(&mut self, namespace: &Namespace, nodes: impl Iterator<Item = NodeId>, mtu: u32) -> io::Result<()> {
         if self.socket.is_none() {
+            self.counters = Some(namespace.enter(|| File::open("/proc/thread-self/net/dev"))?);
             self.socket = Some(namespace.enter(icmp::open)?);
         }
         let mut before = std::mem::take(&mut self.peers);
@@ -52,7 +71,7 @@ impl Probes {
         for node in nodes {
             let known = before.remove(&address(node));
             if known.is_none() {
-                self.ask(address(node), true);
+                self.ask(address(node), Requests { small: true, large: true });
             }
             self.peers.insert(address(node), known.unwrap_or((node, Health::default())));
         }
@@ -61,11 +80,22 @@ impl Probes {
 
     pub fn tick(&mut self) {
         self.read_replies();
-        for (_, health) in self.peers.values_mut() {
-            health.asked();
+        // A device that was built again counts from zero.
+        let sent_packets = self.read_sent_packets().unwrap_or(self.sent_packets);
+        if sent_packets.abs_diff(self.sent_packets) >= BUSY_PACKETS * self.peers.len() as u64 {
+            self.sent_packets = sent_packets;
+            self.make_all_due();
         }
-        for (address, (_, health)) in &self.peers {
-            self.ask(*address, health.needs_small());
+        let due: Vec<_> = self.peers.iter_mut().map(|(address, (_, health))| (*address, health.tick())).collect();
+        for (address, requests) in due {
+            self.ask(address, requests);
+        }
+    }
+
+    /// Has the next tick send a large request to every peer.
+    pub fn make_all_due(&mut self) {
+        for (_, health) in self.peers.values_mut() {
+            health.ticks_to_large = 0;
         }
     }
 
@@ -94,29 +124,51 @@ impl Probes {
         self.peers.values_mut().filter_map(|(node, health)| Some((*node, health.take_loss()?))).collect()
     }
 
-    fn ask(&self, address: Ipv4Addr, needs_small: bool) {
+    fn read_sent_packets(&mut self) -> Option<u64> {
+        let counters = self.counters.as_mut()?;
+        counters.rewind().ok()?;
+        Some(sent_packets(&io::read_to_string(counters).ok()?))
+    }
+
+    fn ask(&self, address: Ipv4Addr, requests: Requests) {
         let Some(socket) = &self.socket else { return };
-        let mut large = ECHO_REQUEST.to_vec();
-        large.resize(self.mtu.saturating_sub(IP_HEADER_BYTES) as usize, 0);
-        for request in needs_small.then_some(&ECHO_REQUEST[..]).into_iter().chain([&large[..]]) {
-            // A probe that cannot leave is not answered, and traffic would fare no better.
-            let _ = socket.send_to(request, &SocketAddr::from((address, 0)).into());
+        let destination = SocketAddr::from((address, 0)).into();
+        // A probe that cannot leave is not answered, and traffic would fare no better.
+        if requests.small {
+            let _ = socket.send_to(&ECHO_REQUEST, &destination);
+        }
+        if requests.large {
+            let mut large = ECHO_REQUEST.to_vec();
+            large.resize(self.mtu.saturating_sub(IP_HEADER_BYTES) as usize, 0);
+            let _ = socket.send_to(&large, &destination);
         }
     }
 }
 
+/// Returns the packets that all links have sent or failed to send, from the text of `/proc/net/dev` (proc_net(5)).
+fn sent_packets(table: &str) -> u64 {
+    let rows = table.lines().filter_map(|line| Some(line.split_once(':')?.1));
+    // Eight columns about received packets come first, and then the sent bytes.
+    let counts = rows.flat_map(|row| row.split_whitespace().skip(9).take(2));
+    counts.filter_map(|count| count.parse::<u64>().ok()).sum()
+}
+
 impl Health {
-    const fn asked(&mut self) {
+    /// Returns the requests to send in this tick, and counts them.
+    const fn tick(&mut self) -> Requests {
+        self.ticks_to_small = self.ticks_to_small.saturating_sub(1);
+        self.ticks_to_large = self.ticks_to_large.saturating_sub(1);
+        let large = self.ticks_to_large == 0 || self.unanswered > 0;
+        if !large && self.ticks_to_small > 0 {
+            return Requests { small: false, large: false };
+        }
         self.unanswered = self.unanswered.saturating_add(1);
         // While no size is answered, nothing is learnt about the MTU.
-        if self.unanswered == 1 {
+        if large && self.unanswered == 1 {
             self.large_unanswered = self.large_unanswered.saturating_add(1);
         }
-    }
-
-    /// After [`Self::asked`]. A small request tells a silent peer from a path that drops large packets.
-    const fn needs_small(&self) -> bool {
-        !self.has_answered || self.unanswered > 1 || self.large_unanswered > 1
+        let small = !large || !self.has_answered || self.unanswered > 1 || self.large_unanswered > 1;
+        Requests { small, large }
     }
 
     /// A peer that has just failed to answer may do so by the fault of this node's device. Of one that is back, WireGuard may have
@@ -128,9 +180,15 @@ impl Health {
 
     const fn answered(&mut self, is_large: bool) {
         self.is_back |= self.unanswered > 1 || is_large && !self.has_answered;
+        if self.unanswered > 1 {
+            // After a silence, the packets may take another path.
+            self.ticks_to_large = 0;
+        }
         self.unanswered = 0;
         self.lost_at = 0;
+        self.ticks_to_small = SMALL_TICKS;
         if is_large {
+            self.ticks_to_large = LARGE_TICKS;
             self.large_unanswered = 0;
             self.has_answered = true;
         }
@@ -162,6 +220,11 @@ impl Health {
 const FAULT_TICKS: u32 = 7;
 /// Longer than the 15 s after which WireGuard itself begins a new handshake.
 const LOSS_TICKS: u32 = 15;
+/// A peer that answers gets a small request every 30 s, and a large one every 20 minutes.
+const SMALL_TICKS: u32 = 15;
+const LARGE_TICKS: u32 = 600;
+/// All peers get a large request whenever the tunnel has sent this many packets for each. So a busy tunnel is tested in each tick.
+const BUSY_PACKETS: u64 = 200;
 const IP_HEADER_BYTES: u32 = 20;
 const MAX_REPLIES: usize = 65_536;
 
@@ -169,7 +232,7 @@ const MAX_REPLIES: usize = 65_536;
 mod tests {
     use super::*;
 
-    /// A tick for each letter: the peer answers `a`ll requests, the `s`mall one, or `n`one.
+    /// A tick of a busy tunnel for each letter: the peer answers `a`ll requests, the `s`mall one, or `n`one.
     /// Returns the verdict, the losses, the looks at the device, and the small requests.
     fn check(ticks: &str) -> (Option<Result<(), Fault>>, usize, usize, usize) {
         let mut health = Health::default();
@@ -177,9 +240,10 @@ mod tests {
         let mut looks = 0;
         let mut small = 0;
         for tick in ticks.chars() {
-            health.asked();
-            small += usize::from(health.needs_small());
-            if health.needs_small() && tick != 'n' {
+            health.ticks_to_large = 0;
+            let requests = health.tick();
+            small += usize::from(requests.small);
+            if requests.small && tick != 'n' {
                 health.answered(false);
             }
             if tick == 'a' {
@@ -198,11 +262,66 @@ mod tests {
         assert_eq!([14, 15, 30].map(|count| costs(&"n".repeat(count)).0), [2, 3, 4]);
     }
 
+    /// Lets the ticks of an idle tunnel pass, in which the peer answers requests of these sizes.
+    /// Returns how many small and large ones were sent.
+    fn rest(health: &mut Health, ticks: u32, answers: Requests) -> (u32, u32) {
+        let mut small = 0;
+        let mut large = 0;
+        for _ in 0..ticks {
+            let requests = health.tick();
+            small += u32::from(requests.small);
+            large += u32::from(requests.large);
+            if requests.small && answers.small {
+                health.answered(false);
+            }
+            if requests.large && answers.large {
+                health.answered(true);
+            }
+        }
+        (small, large)
+    }
+
+    const ALL: Requests = Requests { small: true, large: true };
+    const ONLY_SMALL: Requests = Requests { small: true, large: false };
+
+    #[test]
+    fn an_idle_peer_gets_three_large_requests_an_hour() {
+        let mut health = Health::default();
+        assert_eq!(rest(&mut health, 1, ALL), (1, 1));
+        assert_eq!(rest(&mut health, 1800, ALL), (117, 3));
+        assert_eq!(health.verdict(), Some(Ok(())));
+    }
+
+    #[test]
+    fn an_idle_tunnel_still_finds_a_silence_and_a_smaller_path() {
+        let mut health = Health::default();
+        rest(&mut health, 1, ALL);
+        rest(&mut health, SMALL_TICKS + FAULT_TICKS, Requests::default());
+        assert_eq!(health.verdict(), Some(Err(Fault::Silent)));
+
+        // The path is tested at once after a silence.
+        rest(&mut health, 2 * FAULT_TICKS + 2, ONLY_SMALL);
+        assert_eq!(health.verdict(), Some(Err(Fault::MtuTooLarge)));
+
+        rest(&mut health, 1, ALL);
+        assert_eq!(health.verdict(), Some(Ok(())));
+        rest(&mut health, LARGE_TICKS + 2 * FAULT_TICKS, ONLY_SMALL);
+        assert_eq!(health.verdict(), Some(Err(Fault::MtuTooLarge)));
+    }
+
+    #[test]
+    fn packets_that_could_not_be_sent_count_as_use() {
+        let table = "Inter-|   Receive |  Transmit\n face |bytes    packets|bytes    packets\n\
+            \x20   lo:       0       0    0    0    0     0          0         0        0       0    0    0    0     0       0          0\n\
+            skw1a2b:9000000      70    1    2    0     0          0         0     8000      50    4    9    0     0       0          0\n";
+        assert_eq!(sent_packets(table), 54);
+    }
+
     #[test]
     fn a_missing_first_answer_is_an_early_loss_once() {
         let mut health = Health::default();
         let losses = [(); 3].map(|()| {
-            health.asked();
+            health.tick();
             health.take_news();
             health.take_loss()
         });
