@@ -104,8 +104,8 @@ fn from_files(read: impl Fn(&str, &str) -> Option<String>) -> Usage {
     Usage { cpu_ns, memory_bytes, inactive_file_bytes, threads, read_bytes, written_bytes, ..Usage::default() }
 }
 
-/// Reads `/proc/PID/net/dev`, without the loopback.
-fn links(table: &str) -> BTreeMap<String, [u64; 4]> {
+/// Reads `/proc/PID/net/dev`, without the loopback. Each link has its received bytes and packets, and then its sent ones.
+pub(crate) fn links(table: &str) -> BTreeMap<String, [u64; 4]> {
     let row = |line: &str| {
         let (name, counters) = line.trim().split_once(':').filter(|(name, _)| *name != "lo")?;
         let counters: Vec<_> = counters.split_whitespace().filter_map(|it| it.parse::<u64>().ok()).collect();

@@ -14,6 +14,7 @@ use socket2::Socket;
 
 use super::device::Namespace;
 use super::peers::Loss;
+use crate::linux::usage;
 use skep_base::sys::icmp::{self, ECHO_REQUEST};
 use skep_base::types::NodeId;
 use skep_base::types::workload::tunnel::{Fault, address};
@@ -127,7 +128,8 @@ impl Probes {
     fn read_sent_packets(&mut self) -> Option<u64> {
         let counters = self.counters.as_mut()?;
         counters.rewind().ok()?;
-        Some(sent_packets(&io::read_to_string(counters).ok()?))
+        let links = usage::links(&io::read_to_string(counters).ok()?);
+        Some(links.into_values().map(|[_, _, _, sent_packets]| sent_packets).sum())
     }
 
     fn ask(&self, address: Ipv4Addr, requests: Requests) {
@@ -143,14 +145,6 @@ impl Probes {
             let _ = socket.send_to(&large, &destination);
         }
     }
-}
-
-/// Returns the packets that all links have sent or failed to send, from the text of `/proc/net/dev` (proc_net(5)).
-fn sent_packets(table: &str) -> u64 {
-    let rows = table.lines().filter_map(|line| Some(line.split_once(':')?.1));
-    // Eight columns about received packets come first, and then the sent bytes.
-    let counts = rows.flat_map(|row| row.split_whitespace().skip(9).take(2));
-    counts.filter_map(|count| count.parse::<u64>().ok()).sum()
 }
 
 impl Health {
@@ -307,14 +301,6 @@ mod tests {
         assert_eq!(health.verdict(), Some(Ok(())));
         rest(&mut health, LARGE_TICKS + 2 * FAULT_TICKS, ONLY_SMALL);
         assert_eq!(health.verdict(), Some(Err(Fault::MtuTooLarge)));
-    }
-
-    #[test]
-    fn packets_that_could_not_be_sent_count_as_use() {
-        let table = "Inter-|   Receive |  Transmit\n face |bytes    packets|bytes    packets\n\
-            \x20   lo:       0       0    0    0    0     0          0         0        0       0    0    0    0     0       0          0\n\
-            skw1a2b:9000000      70    1    2    0     0          0         0     8000      50    4    9    0     0       0          0\n";
-        assert_eq!(sent_packets(table), 54);
     }
 
     #[test]
