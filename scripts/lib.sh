@@ -38,6 +38,14 @@ run_step() {
     printf -- '-- done in %d s\n' $((SECONDS - began))
 }
 
+# compile CARGO-ARGUMENT...: cargo, for a long build. On Linux rustc allocates with jemalloc, and huge pages save it about 7 % of its time.
+# Many kernels give them only to a program that asks.
+compile() {
+    local options=
+    [[ $OSTYPE != linux* ]] || options=thp:always,metadata_thp:always
+    MALLOC_CONF=${MALLOC_CONF-$options} cargo "$@"
+}
+
 # matches GREP-ARGUMENT...: `grep -q` for a pipeline. It reads all its input, because the writer's SIGPIPE would fail the pipeline.
 matches() { grep "$@" >/dev/null; }
 
@@ -115,7 +123,7 @@ build_skep() {
         else
             say "building skep ($profile): the first time takes several minutes; SKEP_BIN names a binary to use instead"
         fi
-        cargo build --locked --bin skep --manifest-path "$root/Cargo.toml" "${options[@]}"
+        compile build --locked --bin skep --manifest-path "$root/Cargo.toml" "${options[@]}"
     fi
     SKEP_BIN=$(realpath -s "$path")
     export SKEP_BIN
