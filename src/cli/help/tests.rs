@@ -1,5 +1,7 @@
 //! Lists the commands and renders their screens, for the tests of the help.
 
+use std::sync::LazyLock;
+
 use clap::{Command, CommandFactory as _};
 
 use super::{examples, with_help};
@@ -22,9 +24,9 @@ pub fn commands(parent: &Command) -> Vec<(String, &Command)> {
 
 /// Returns what `skep PATH -h` prints on a terminal of 100 columns.
 pub fn screen(path: &str) -> String {
-    let grammar = with_help(Cli::command().term_width(100));
+    static GRAMMAR: LazyLock<Command> = LazyLock::new(|| with_help(Cli::command().term_width(100)));
     let words = ["skep"].into_iter().chain(path.split_whitespace()).chain(["-h"]);
-    grammar.try_get_matches_from(words).expect_err("help ends the parse").to_string()
+    GRAMMAR.clone().try_get_matches_from(words).expect_err("help ends the parse").to_string()
 }
 
 #[test]
