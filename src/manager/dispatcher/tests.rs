@@ -4,6 +4,7 @@ use super::*;
 use crate::testing;
 use skep_base::types::api::Call;
 use skep_base::types::object::{NodeDescription, Task, TaskState};
+use skep_base::types::workload::tunnel::{Encryption, TunnelSettings};
 use skep_base::types::workload::wire::Assignment;
 use skep_base::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, ObjectId, RaftId, Revision, Role, Term};
 use skep_consensus::store::samples;
@@ -289,4 +290,28 @@ fn the_stream_of_a_shim_names_its_tasks_without_assigning_them_and_takes_no_requ
     }
     let synced = Assignment::Synced { lineage: state.lineage(), revision: state.revision() };
     assert_eq!(records, [Assignment::UnattendedTasks([ObjectId(9)].into()), synced]);
+}
+
+/// Otherwise the time for all nodes to join would grow with the square of their number.
+#[test]
+fn a_join_wakes_the_other_nodes_only_if_the_swarm_has_traffic_to_encrypt() {
+    let mut swarm = Swarm::new();
+    let mut cluster = swarm.cluster();
+    TunnelSettings { encryption: Encryption::On, ..TunnelSettings::default() }.write_to(&mut cluster);
+    swarm.update(cluster);
+    let join_wakes_worker = |swarm: &mut Swarm, newcomer: NodeId| {
+        let mut streams = assignments::Assignments::default();
+        streams.open(1, WORKER, &swarm.state);
+        streams.pull(1, &swarm.state.snapshot(), 1 << 20).unwrap();
+        streams.take_woken(at(0));
+        swarm.write(vec![create(newcomer, Role::Worker)]);
+        streams.distribute_events(&swarm.state);
+        streams.take_woken(at(0)).contains(&1)
+    };
+    assert!(!join_wakes_worker(&mut swarm, NodeId(8)));
+
+    let Object::Network(mut network) = samples::network() else { unreachable!() };
+    network.spec.ingress = false;
+    swarm.write(vec![Operation::Create(Object::Network(network))]);
+    assert!(join_wakes_worker(&mut swarm, NodeId(9)));
 }

@@ -20,6 +20,8 @@ pub(super) struct Tunnels {
     peers: BTreeMap<NodeId, Peer>,
     /// The swarm encrypts all traffic, but needs no tunnels for that yet.
     is_idle: bool,
+    /// A change of the nodes can begin or end the need for tunnels. If it cannot, a join need not wake every stream.
+    has_traffic: bool,
 }
 
 /// What one stream has sent.
@@ -33,11 +35,12 @@ impl Tunnels {
     pub fn of(state: &State) -> Self {
         let settings = encryption::settings(state);
         let is_idle = settings != encryption::chosen_settings(state);
+        let has_traffic = encryption::has_traffic(state);
         if !encryption::is_wanted(state) {
-            return Self { is_idle, ..Self::default() };
+            return Self { is_idle, has_traffic, ..Self::default() };
         }
         let peers = state.nodes().filter_map(|node| Some((node.id, encryption::peer(node)?)));
-        Self { settings: Some(settings), peers: peers.collect(), is_idle }
+        Self { settings: Some(settings), peers: peers.collect(), is_idle, has_traffic }
     }
 
     /// Whether an event may change what the nodes must be told.
@@ -47,7 +50,7 @@ impl Tunnels {
             Changed::Network { old: None, .. } if self.is_idle => true,
             Changed::Network { old, new } => old.into_iter().chain(new).any(|network| network.spec.is_encrypted()),
             Changed::Node { old, new } => {
-                let may_change_need = self.is_idle || self.settings.is_some();
+                let may_change_need = self.is_idle && self.has_traffic || self.settings.is_some();
                 may_change_need && old.map(place) != new.map(place)
                     || old.and_then(encryption::peer) != new.and_then(encryption::peer)
             }

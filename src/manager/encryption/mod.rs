@@ -25,7 +25,7 @@ use skep_consensus::store::State;
 
 mod need;
 
-pub use need::{check_newcomer, is_proxied, spans_machines};
+pub use need::{check_newcomer, has_traffic, is_proxied, spans_machines};
 
 /// The settings as they are stored.
 pub fn chosen_settings(state: &State) -> TunnelSettings {

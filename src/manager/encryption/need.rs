@@ -47,7 +47,7 @@ pub fn is_proxied(service: &Service) -> bool {
 
 /// Refuses a node whose arrival would make a member's tasks need a tunnel that the member cannot have.
 pub fn check_newcomer(state: &State, newcomer: &Node) -> Result<(), Status> {
-    if chosen_settings(state).encryption != Encryption::On || spans_machines(state.nodes()) {
+    if chosen_settings(state).encryption != Encryption::On || !has_traffic(state) || spans_machines(state.nodes()) {
         return Ok(());
     }
     let mut newcomer = newcomer.clone();
@@ -91,7 +91,8 @@ fn has_working_tunnels(state: &State) -> bool {
     nodes.peek().is_some() && nodes.all(|node| node.description.tunnel_obstacle().is_none())
 }
 
-fn has_traffic(state: &State) -> bool {
+/// Whether the swarm has a port, a route or an overlay. Without one, no node that joins can bring a need for tunnels.
+pub fn has_traffic(state: &State) -> bool {
     state.networks().any(|network| !network.spec.ingress) || state.services().any(is_proxied)
 }
 
