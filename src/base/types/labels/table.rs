@@ -597,7 +597,7 @@ table! {
         on_change: OnChange::Replaces,
         syntax: "replace|keep",
         example: "keep",
-        default: "replace",
+        default: "replace, but a Compose project gets keep",
         help: "With `keep`, an unhealthy task is not replaced. The task gets no traffic until it is healthy again.",
         set_by: Some("`stack deploy --compose`"),
         page: Some("reference/compose.md#health"),
