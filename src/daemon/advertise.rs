@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use skep_base::sys::lookup;
 use skep_base::sys::time::{Instant, monotonic};
-use skep_base::sys::{links, lookup};
 use skep_base::types::Code;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::ui::Ui;
 use skep_node::{LinkAddress, addresses, link_addresses};
+use skep_worker::linux::links;
 
 /// The address to advertise: what was asked for; else `None` when `listen` names an interface, because the node then
 /// advertises what it listens on; else the only one of `interfaces` with `listen`'s port. Of several it is the one

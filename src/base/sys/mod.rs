@@ -27,8 +27,6 @@ pub mod heavy;
 #[cfg(node)]
 pub mod icmp;
 pub mod limits;
-#[cfg(node)]
-pub mod links;
 pub mod lookup;
 pub mod memory;
 pub mod metrics;

@@ -11,10 +11,10 @@ use super::cluster::{Cluster, Done, OrFail as _, is_root, read_line, require_pro
 use super::forwarding;
 use super::node::has_link;
 use skep_base::sys::child::find_program;
-use skep_base::sys::links;
 use skep_base::types::workload::volumes::paths::MANAGED_ROOT;
 use skep_deploy::command::context::SEPARATE_DATA_FILE;
 use skep_deploy::command::exit::{Failure, refusal};
+use skep_worker::linux::links;
 use skep_worker::linux::{net, programs};
 use skep_worker::network::sandbox::passage;
 

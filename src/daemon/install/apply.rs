@@ -23,7 +23,6 @@ use crate::setup::options::{self, Flags};
 use crate::setup::registries::RegistrySettings;
 use crate::setup::{OWN_BINARY, VERSION, is_newer, paths};
 use crate::{run, socket_links};
-use skep_base::sys::links;
 use skep_base::sys::time::monotonic;
 use skep_base::types::api::{Answer, QueryKind, RaftState, ReportedState, StatusReport};
 use skep_base::types::object::Sensitive;
@@ -37,6 +36,7 @@ use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::backup::standby::notice_of;
 use skep_node::Phase;
 use skep_transport::client::Client;
+use skep_worker::linux::links;
 use skep_worker::network::kernel;
 
 /// `skep install`.

@@ -249,13 +249,17 @@ const MAX_HOSTNAME_BYTES: usize = 64;
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use skep_base::types::object::ContainerStatus;
     use skep_base::types::workload::difference::testing::endpoints;
 
     proptest::proptest! {
         #[test]
-        fn each_stream_gets_the_changes_since_its_own_version(lists in [endpoints(), endpoints(), endpoints()]) {
+        fn each_stream_gets_the_changes_since_its_own_version(
+            lists in any::<[u64; 3]>().prop_map(|seeds| seeds.map(endpoints))
+        ) {
             let versions = lists.map(|endpoints| Arc::new(Overlay::sample().with_endpoints(endpoints)));
             let mut overlays = Overlays::default();
             for (old, new) in [(0, 1), (0, 1), (0, 2), (1, 2), (1, 2), (0, 2)] {

@@ -14,9 +14,9 @@ use rustix::thread::LinkNameSpaceType;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::links;
 use super::programs::run;
 use skep_base::sys::error::Context as _;
-use skep_base::sys::links;
 use skep_base::sys::netlink::{Netlink, text_attribute};
 
 /// Where `ip netns` keeps namespaces.

@@ -4,11 +4,12 @@ use std::io::{ErrorKind, Read as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
+use skep_base::sys::icmp;
 use skep_base::sys::time::monotonic;
-use skep_base::sys::{icmp, links};
 use skep_base::types::Code;
 use skep_base::types::workload::https::HTTP_PORT;
 use skep_deploy::command::exit::Failure;
+use skep_worker::linux::links;
 
 /// Returns an error if some host answers at `address`, or if it is the network or broadcast address of a subnet.
 ///

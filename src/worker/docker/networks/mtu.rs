@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use crate::docker::engine::{Engine, EngineError, if_found, text};
+use crate::linux::links;
 use crate::network::routes::{default_routes, routing_table};
-use skep_base::sys::links;
 use skep_base::types::workload::network::MTU_OPTION;
 
 /// The least of `dockerd --mtu`, the links with one of the node's `own` addresses, and the links of default routes.

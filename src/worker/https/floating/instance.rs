@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::linux::links::FLOATING_LABEL;
 use skep_base::sys::error::Context as _;
-use skep_base::sys::links::FLOATING_LABEL;
 use skep_base::types::NodeId;
 use skep_base::types::workload::addresses::is_relative;
 

@@ -203,7 +203,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn changes_give_the_names_that_a_whole_overlay_gives(lists in prop::collection::vec(endpoints(), 1..6)) {
+        fn changes_give_the_names_that_a_whole_overlay_gives(
+            lists in prop::collection::vec(any::<u64>().prop_map(endpoints), 1..6)
+        ) {
             let (mut overlays, mut network) = with_services(&[]);
             for list in &lists {
                 let (wanted, whole) = with_services(list);

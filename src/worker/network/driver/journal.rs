@@ -82,7 +82,9 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn the_next_shim_finds_the_last_state_that_was_saved(lists in prop::collection::vec(endpoints(), 1..6)) {
+        fn the_next_shim_finds_the_last_state_that_was_saved(
+            lists in prop::collection::vec(any::<u64>().prop_map(endpoints), 1..6)
+        ) {
             let dir = tempfile::tempdir().unwrap();
             let files = StateFiles { root: dir.path().to_owned() };
             let first = NetworkState { overlays: overlay(&[]).into(), ..NetworkState::default() };

@@ -1,5 +1,6 @@
 use super::plan::guard;
 use super::*;
+use proptest::prelude::*;
 use skep_base::types::workload::difference::testing::endpoints;
 use skep_base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
@@ -40,7 +41,10 @@ fn plan(overlay: &Overlay) -> OverlayPlan {
 
 proptest::proptest! {
     #[test]
-    fn a_plan_with_new_endpoints_is_that_of_the_whole_overlay(old in endpoints(), new in endpoints()) {
+    fn a_plan_with_new_endpoints_is_that_of_the_whole_overlay(
+        old in any::<u64>().prop_map(endpoints),
+        new in any::<u64>().prop_map(endpoints),
+    ) {
         let with = |endpoints| {
             let mut overlay = overlay().with_endpoints(endpoints);
             overlay.services[0].id = ObjectId(1);

@@ -18,9 +18,9 @@ use libc::{BPF_ABS, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_LD, B
 
 use super::addresses::router;
 use super::rules::CHECKED_MARK;
+use crate::linux::links;
 use crate::network::overlay::VXLAN_PORT;
 use crate::network::overlay::names::GATEWAY_PREFIX;
-use skep_base::sys::links;
 use skep_base::sys::netlink::{Netlink, attribute, text_attribute, value};
 use skep_base::types::workload::network::LEAST_VXLAN_ID;
 

@@ -18,9 +18,9 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_bind_recursive, mount_change};
 
+use crate::linux::links::address_message;
 use crate::linux::net::NAMESPACE_DIR;
 use crate::linux::spawn;
-use skep_base::sys::links::address_message;
 use skep_base::sys::netlink::{Netlink, attribute, encode, text_attribute};
 
 /// Requests to the namespace in which it was opened. An address or a route that exists is no error.

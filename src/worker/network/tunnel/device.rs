@@ -13,6 +13,7 @@ use std::time::Duration;
 use super::key::Key;
 use super::peers::{self, Dump, Loss, Peers};
 use super::requirements::{NO_WIREGUARD, PROGRAM};
+use crate::linux::links::{self, Link};
 use crate::linux::net::{self, in_namespace, ip};
 use crate::linux::programs::run;
 use crate::network::overlay::Hosts;
@@ -20,7 +21,6 @@ use crate::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namesp
 use crate::network::state::TunnelState;
 use skep_base::sys::child::find_program;
 use skep_base::sys::error::{Context as _, describe};
-use skep_base::sys::links::{self, Link};
 use skep_base::sys::time::monotonic;
 use skep_base::types::NodeId;
 use skep_base::types::workload::tunnel::address;

@@ -23,7 +23,9 @@ fn port(tasks: impl IntoIterator<Item = u16>) -> [IngressPort; 1] {
 proptest! {
     #[test]
     fn a_difference_gives_the_whole_list_on_its_base_and_changes_no_other(
-        old in endpoints(), new in endpoints(), other in endpoints()
+        old in any::<u64>().prop_map(endpoints),
+        new in any::<u64>().prop_map(endpoints),
+        other in any::<u64>().prop_map(endpoints),
     ) {
         let mut overlays = overlay(&old);
         for change in EndpointChange::between(&overlay(&old), &overlay(&new)).unwrap() {

@@ -17,8 +17,8 @@ use netlink_packet_route::link::{LinkFlags, LinkHeader};
 use netlink_packet_route::neighbour_table::{NeighbourTableAttribute, NeighbourTableHeader};
 use netlink_packet_route::route::{RouteHeader, RouteType};
 
-use crate::sys::error::Context as _;
-use crate::sys::netlink::{Netlink, array, encode, text, text_attribute, value};
+use skep_base::sys::error::Context as _;
+use skep_base::sys::netlink::{Netlink, array, encode, text, text_attribute, value};
 
 /// The label of the swarm's floating address, if that is an IPv4 address.
 pub const FLOATING_LABEL: &str = "skep:floating";
@@ -230,7 +230,7 @@ const TABLE_HEADER_BYTES: usize = 4;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::netlink::{attribute, nested};
+    use skep_base::sys::netlink::{attribute, nested};
 
     #[test]
     fn a_link_is_listed_whatever_else_the_kernel_says_about_it() {
