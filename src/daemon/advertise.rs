@@ -10,7 +10,7 @@ use skep_base::types::Code;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::ui::Ui;
 use skep_node::{LinkAddress, addresses, link_addresses};
-use skep_worker::linux::links;
+use skep_transport::links;
 
 /// The address to advertise: what was asked for; else `None` when `listen` names an interface, because the node then
 /// advertises what it listens on; else the only one of `interfaces` with `listen`'s port. Of several it is the one

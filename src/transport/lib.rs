@@ -7,6 +7,7 @@
 //!
 //! | folder | charter |
 //! |---|---|
+//! | `links` | the links, addresses and routes of this machine's network |
 //! | `access` | who may do what, and the log of who did it |
 //! | `net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
 //! | `stream` | connections of their own for exec, forwarded ports and blobs, on blocking threads |
@@ -22,6 +23,8 @@ extern crate skep_base;
 
 pub mod access;
 pub mod client;
+#[cfg(node)]
+pub mod links;
 pub mod manager_slot;
 pub mod net;
 pub mod pushed;

@@ -13,7 +13,7 @@ use std::{fs, io};
 
 use ipnet::Ipv4Net;
 
-use skep_worker::linux::links;
+use skep_transport::links;
 use skep_worker::linux::net::{nft, set_sysctls};
 use skep_worker::network::overlay::{Chain, set, table};
 

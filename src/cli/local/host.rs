@@ -14,7 +14,7 @@ use skep_base::sys::child::find_program;
 use skep_base::types::workload::volumes::paths::MANAGED_ROOT;
 use skep_deploy::command::context::SEPARATE_DATA_FILE;
 use skep_deploy::command::exit::{Failure, refusal};
-use skep_worker::linux::links;
+use skep_transport::links;
 use skep_worker::linux::{net, programs};
 use skep_worker::network::sandbox::passage;
 

@@ -28,7 +28,7 @@ use skep_base::types::workload::volumes::paths::MANAGED_ROOT;
 use skep_deploy::command::context::SEPARATE_DATA_FILE;
 use skep_deploy::command::exit::Failure;
 use skep_deploy::command::ui::{Ui, Written};
-use skep_worker::linux::links;
+use skep_transport::links;
 use skep_worker::linux::net::in_namespace;
 use skep_worker::linux::spawn;
 use skep_worker::network::sandbox::requests::{End, Hop, Requests, index_of};

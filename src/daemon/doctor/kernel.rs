@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::reboot::RebootNeed;
+use skep_transport::links;
 use skep_worker::executor::choice;
-use skep_worker::linux::links;
 use skep_worker::network::driver::NetworksClient;
 use skep_worker::network::kernel::{self, Lack};
 use skep_worker::network::state::NetworkState;

@@ -36,7 +36,7 @@ use skep_deploy::command::ui::{Text, Ui};
 use skep_manager::backup::standby::notice_of;
 use skep_node::Phase;
 use skep_transport::client::Client;
-use skep_worker::linux::links;
+use skep_transport::links;
 use skep_worker::network::kernel;
 
 /// `skep install`.

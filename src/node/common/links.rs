@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use skep_base::sys::netlink::Netlink;
 use skep_base::sys::order::Order as _;
 use skep_base::types::workload::addresses::is_relative;
-use skep_worker::linux::links;
+use skep_transport::links;
 
 /// Lists this machine's addresses with their prefix lengths, except loopback and link-local addresses. IPv4 comes
 /// first. Each family is sorted by link index, which puts network cards before container bridges.

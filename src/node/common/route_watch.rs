@@ -5,7 +5,7 @@ use ipnet::Ipv4Net;
 use skep_base::sys::netlink::Netlink;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::workload::addresses::{is_private, is_relative};
-use skep_worker::linux::links;
+use skep_transport::links;
 use skep_worker::network::overlay::names::GATEWAY_PREFIX;
 
 #[derive(Debug)]

@@ -9,7 +9,6 @@
 //! | `budget` | the shares of a process's descriptors |
 //! | `heap` | keeps the allocator from holding freed memory |
 //! | `programs` | runs the programs of the system with a deadline |
-//! | `links` | lists the links, addresses and routes of a network namespace |
 //! | `net` | runs `ip`, `bridge` and `nft`, and enters network namespaces |
 //! | `procfs` | what `/proc` says about processes |
 //! | `invocation` | the command lines with which a node executes its own program |
@@ -30,7 +29,6 @@ pub mod freezer;
 pub mod guard;
 pub mod heap;
 pub mod invocation;
-pub mod links;
 pub mod mark;
 pub mod net;
 pub mod pid_file;

@@ -14,10 +14,10 @@ use rustix::thread::LinkNameSpaceType;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::links;
 use super::programs::run;
 use skep_base::sys::error::Context as _;
 use skep_base::sys::netlink::{Netlink, text_attribute};
+use skep_transport::links;
 
 /// Where `ip netns` keeps namespaces.
 pub const NAMESPACE_DIR: &str = "/var/run/netns";

@@ -9,7 +9,7 @@ use skep_base::sys::time::monotonic;
 use skep_base::types::Code;
 use skep_base::types::workload::https::HTTP_PORT;
 use skep_deploy::command::exit::Failure;
-use skep_worker::linux::links;
+use skep_transport::links;
 
 /// Returns an error if some host answers at `address`, or if it is the network or broadcast address of a subnet.
 ///

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use crate::docker::engine::{Engine, EngineError, if_found, text};
-use crate::linux::links;
 use crate::network::routes::{default_routes, routing_table};
 use skep_base::types::workload::network::MTU_OPTION;
+use skep_transport::links;
 
 /// The least of `dockerd --mtu`, the links with one of the node's `own` addresses, and the links of default routes.
 pub fn usable(engine: &Engine, own: &[IpAddr]) -> Result<u32, EngineError> {

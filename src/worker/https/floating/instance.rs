@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::linux::links::FLOATING_LABEL;
 use skep_base::sys::error::Context as _;
 use skep_base::types::NodeId;
 use skep_base::types::workload::addresses::is_relative;
+use skep_transport::links::FLOATING_LABEL;
 
 /// The settings of the VRRP instance on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

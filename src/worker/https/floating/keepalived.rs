@@ -16,12 +16,12 @@ use rustix::process::{Pid, Signal};
 
 use super::instance::{self, Instance};
 use crate::https::child::{self, Child, Launch};
-use crate::linux::links;
 use crate::linux::spawn;
 use skep_base::sys::child::find_program;
 use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::time::Instant;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault};
+use skep_transport::links;
 
 /// One run of keepalived. Dropping it kills keepalived's processes, and takes the address off the link.
 pub struct Keepalived {

@@ -33,7 +33,6 @@ use self::instance::Instance;
 use self::keepalived::Keepalived;
 use self::names::Names;
 use super::protocol::Plan;
-use crate::linux::links;
 use crate::network::files;
 use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::time::{Instant, monotonic};
@@ -41,6 +40,7 @@ use skep_base::sys::tree;
 use skep_base::types::NodeId;
 use skep_base::types::workload::https::FloatingIp;
 use skep_base::types::workload::https::entry::{EntryCause, EntryFault, FloatingState};
+use skep_transport::links;
 
 /// Runs keepalived and the operator's hook on this node, so that the node can hold the floating address.
 pub struct Floating {

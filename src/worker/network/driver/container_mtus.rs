@@ -5,10 +5,10 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use crate::linux::links;
 use crate::linux::net::{in_namespace, ip, is_namespace};
 use crate::network::overlay::{Kernel, Names};
 use crate::network::state::NetworkState;
+use skep_transport::links;
 
 #[derive(Debug, Default)]
 pub struct ContainerMtus {

@@ -30,12 +30,12 @@ use std::os::unix::fs::MetadataExt as _;
 
 use rustix::thread::CapabilitySet;
 
-use crate::linux::links::{self, Link};
 use crate::linux::net::{self, in_namespace, nft};
 use skep_base::sys::child::find_program;
 use skep_base::sys::error::Context as _;
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::{NodeId, ObjectId};
+use skep_transport::links::{self, Link};
 
 mod balancer;
 mod coalescing;

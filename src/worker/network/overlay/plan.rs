@@ -13,13 +13,13 @@ use super::Hosts;
 use super::balancer::{CHAIN, UNSERVED};
 use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
-use crate::linux::links::Link;
 use crate::linux::net::FLOOD_MAC;
 use skep_base::sys::error::Context as _;
 use skep_base::sys::icmp::ECHO_TAG;
 use skep_base::types::workload::network::{EndpointState, Overlay, OverlayNode};
 use skep_base::types::workload::tunnel::{self, Encryption};
 use skep_base::types::{NodeId, ObjectId};
+use skep_transport::links::Link;
 
 /// One overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]

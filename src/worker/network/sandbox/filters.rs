@@ -18,11 +18,11 @@ use libc::{BPF_ABS, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_LD, B
 
 use super::addresses::router;
 use super::rules::CHECKED_MARK;
-use crate::linux::links;
 use crate::network::overlay::VXLAN_PORT;
 use crate::network::overlay::names::GATEWAY_PREFIX;
 use skep_base::sys::netlink::{Netlink, attribute, text_attribute, value};
 use skep_base::types::workload::network::LEAST_VXLAN_ID;
+use skep_transport::links;
 
 /// Adds or replaces the filters of the link with this index. The error is `NotFound` if the kernel lacks a module.
 pub fn attach(link: u32, container: Ipv4Addr) -> io::Result<()> {

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::{self, CHECKED, PORTS, table_name};
 use super::{legacy, passage};
-use crate::linux::links;
 use crate::linux::net::{self, nft};
 use crate::linux::procfs::boot_id;
 use crate::network::overlay::names::gateway_prefix;
@@ -18,6 +17,7 @@ use crate::network::state::Sandbox;
 use skep_base::sys::backoff::Backoff;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::NodeId;
+use skep_transport::links;
 
 #[derive(Debug)]
 pub struct Host {

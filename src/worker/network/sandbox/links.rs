@@ -14,7 +14,6 @@ use ipnet::Ipv4Net;
 use super::addresses::router;
 use super::filters;
 use super::requests::{End, Hop, Requests, add_namespace, index_of};
-use crate::linux::links::{self, Link};
 use crate::linux::net::{self, NAMESPACE_DIR, in_namespace};
 use crate::network::overlay::names::{Names, gateway_prefix, node_tag, tag};
 use crate::network::overlay::{BRIDGE, mac};
@@ -22,6 +21,7 @@ use crate::network::routes::{routes, routing_table};
 use skep_base::sys::error::Context as _;
 use skep_base::types::workload::network::Overlay;
 use skep_base::types::{NodeId, ObjectId};
+use skep_transport::links::{self, Link};
 
 /// A link of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,7 +22,6 @@ use super::overlay::{Kernel, conntrack};
 use super::proxy::host_ports::HostPorts;
 use super::routes::{default_routes, routing_table};
 use super::state::{NetworkErrors, NetworkState, Sandbox};
-use crate::linux;
 use skep_base::sys::mutex::lock;
 use skep_base::sys::time::Instant;
 use skep_base::types::ObjectId;
@@ -157,7 +156,8 @@ impl Sandboxes {
         if gone.is_empty() && ports.is_empty() {
             return;
         }
-        let own: BTreeSet<_> = linux::links::list().into_iter().flatten().flat_map(|link| link.addresses).collect();
+        let own: BTreeSet<_> =
+            skep_transport::links::list().into_iter().flatten().flat_map(|link| link.addresses).collect();
         let is_untranslated = |flow: conntrack::Flow| {
             flow.backend == flow.destination
                 && own.contains(&IpAddr::from(flow.destination))
@@ -171,7 +171,7 @@ impl Sandboxes {
 
 fn uplink_mtu() -> u32 {
     let table = routing_table();
-    let links = linux::links::list().unwrap_or_default();
+    let links = skep_transport::links::list().unwrap_or_default();
     let routes = default_routes(&table);
     links.iter().filter(|link| routes.contains(&link.ifname.as_str())).map(|link| link.mtu).fold(1500, u32::min)
 }

@@ -18,10 +18,10 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_bind_recursive, mount_change};
 
-use crate::linux::links::address_message;
 use crate::linux::net::NAMESPACE_DIR;
 use crate::linux::spawn;
 use skep_base::sys::netlink::{Netlink, attribute, encode, text_attribute};
+use skep_transport::links::address_message;
 
 /// Requests to the namespace in which it was opened. An address or a route that exists is no error.
 pub struct Requests(Netlink);

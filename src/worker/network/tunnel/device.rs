@@ -13,7 +13,6 @@ use std::time::Duration;
 use super::key::Key;
 use super::peers::{self, Dump, Loss, Peers};
 use super::requirements::{NO_WIREGUARD, PROGRAM};
-use crate::linux::links::{self, Link};
 use crate::linux::net::{self, in_namespace, ip};
 use crate::linux::programs::run;
 use crate::network::overlay::Hosts;
@@ -24,6 +23,7 @@ use skep_base::sys::error::{Context as _, describe};
 use skep_base::sys::time::monotonic;
 use skep_base::types::NodeId;
 use skep_base::types::workload::tunnel::address;
+use skep_transport::links::{self, Link};
 
 /// It is held open, because a device in a namespace whose name was deleted keeps its UDP port until it is removed.
 #[derive(Debug)]

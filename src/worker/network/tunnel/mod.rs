@@ -29,10 +29,10 @@ use super::files::{self, StateFiles};
 use super::overlay::Hosts;
 use super::routes::{default_routes, routing_table};
 use super::state::{PeerStatus, TunnelState, TunnelStatus};
-use crate::linux::links;
 use skep_base::sys::time::{Instant, monotonic};
 use skep_base::types::NodeId;
 use skep_base::types::workload::tunnel::{Encryption, End, Fault, PATH_MTUS, Peer, Report};
+use skep_transport::links;
 
 mod device;
 mod key;

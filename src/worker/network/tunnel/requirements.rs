@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::LazyLock;
 
-use crate::linux::links;
 use crate::network::overlay;
 use skep_base::sys::child::find_program;
+use skep_transport::links;
 
 /// Checks the shim that is about to build a tunnel.
 pub(super) fn check() -> io::Result<()> {
