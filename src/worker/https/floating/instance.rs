@@ -179,7 +179,7 @@ fn vrrp_priority(node: NodeId, entry_nodes: &BTreeMap<NodeId, Vec<IpAddr>>) -> u
 
 /// Renders the block `name` of the configuration, which puts `ip` on `link`.
 fn address_block(name: &str, ip: IpAddr, link: &str) -> String {
-    // `linux::links` recognises the floating address by these marks.
+    // `skep_transport::links` recognises the floating address by these marks.
     let marks = if ip.is_ipv4() { format!("label {FLOATING_LABEL}") } else { "noprefixroute".to_owned() };
     // The address gets no subnet, so that it is never the source of outgoing traffic.
     let single_address = IpNet::from(ip);

@@ -3,7 +3,7 @@
 //! keepalived runs while the node serves and is not leaving. Stopping it hands the address over at once. The settings
 //! are kept in a file, so none of this needs a manager or the daemon.
 //!
-//! Not here: telling the floating address from the node's own addresses (`linux::links`).
+//! Not here: telling the floating address from the node's own addresses (`skep_transport::links`).
 //!
 //! Invariants: the address is on a link only while keepalived runs. The hook runs only while the address is on a link.
 //! Neither a change of the peers nor a new shim moves the address.
