@@ -6,11 +6,12 @@ use crate::frame::{Host, Lan};
 
 /// Each event of the selection as `USER|STACK|SERVICE|TEXT|OUTCOME`.
 fn events(host: &Host, flags: &str) -> Vec<String> {
-    let lines = host.skep(&format!("events --json {flags}")).ok();
+    // A read names a gap if the other manager has not answered within a second. Any other read must be complete.
+    let lines = host.until(&format!(r#"skep events --json {flags} >read && ! grep '^{{"gap":' read && cat read"#));
     let items = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let fields = ["user", "stack", "service", "text", "outcome"];
     let show = |event: Value| fields.map(|field| event[field].as_str().unwrap_or_default().to_owned()).join("|");
-    items.filter(|item| item["gap"].is_null()).map(show).collect()
+    items.map(show).collect()
 }
 
 fn write_stack(host: &Host, script: &str) {
@@ -29,8 +30,7 @@ fn an_action_through_a_follower_is_one_event_with_its_author_and_stack() {
     follower.skep("stack deploy -d -c shop.yml shop").ok();
     leader.until("skep service ps shop_web | grep -i 'running.*running'");
     follower.skep("exec shop_web echo hunter2").ok();
-    // The follower passes its event on to the leader after the command has ended.
-    leader.until(r#"skep service why shop_web | grep -F 'root@m2 creates service "shop_web" [ok]'"#);
+    assert!(leader.skep("service why shop_web").ok().contains(r#"root@m2 creates service "shop_web" [ok]"#));
     let viewer = leader.skep(&format!("user add vic --role viewer --manager {}", follower.address)).ok();
     let id = leader.skep("service ls -q").ok();
     let denied = lan.outside.sh(&format!("env -u SKEP_DATA_DIR SKEP_CONTEXT={viewer} skep service scale -d {id}=9"));
@@ -38,6 +38,7 @@ fn an_action_through_a_follower_is_one_event_with_its_author_and_stack() {
     follower.skep(&format!("service rm {id}")).ok();
 
     let mut of_stack = events(&leader, "--stack shop --kind stack,service,exec,access");
+    assert_eq!(of_stack.len(), 6, "{of_stack:#?}");
     let exec = of_stack.remove(3);
     assert!(
         exec.starts_with(r#"root@m2|shop|shop_web|runs "echo" in task shop_web.1."#) && exec.ends_with(" on m1|ok")

@@ -39,13 +39,12 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::exchange::Exchange;
 pub use self::peers::Manager;
-use self::peers::Peers;
+use self::peers::{PATIENCE, Peers};
 use self::recorder::Budgets;
 pub use self::recorder::{Inbox, Recorder};
 use self::ring::{Mark, Segments};
@@ -188,14 +187,14 @@ impl History {
         self.state().peers.is_connecting(monotonic())
     }
 
-    /// Has the other managers asked for their newest events, and waits at most `timeout` for those that answered last time.
-    pub fn refresh(&self, timeout: Duration) {
+    /// Has the other managers asked for their newest events, and waits a moment for those that do not hang.
+    pub fn refresh(&self) {
         let mut state = self.state();
         let asked = monotonic();
         state.peers.hurry(asked);
         self.changed.notify_all();
-        while state.peers.awaited(asked).next().is_some() && monotonic() < asked + timeout {
-            state = self.wait(state, asked + timeout);
+        while state.peers.awaited(asked).next().is_some() && monotonic() < asked + PATIENCE {
+            state = self.wait(state, asked + PATIENCE);
         }
         state.peers.give_up(asked);
     }

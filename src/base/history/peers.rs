@@ -53,7 +53,11 @@ struct Peer {
     busy_since: Option<Instant>,
     /// The start of the last exchange that has ended.
     asked: Option<Instant>,
-    has_failed: bool,
+    /// When the last reader has come.
+    wanted: Option<Instant>,
+    /// It has left an exchange without an answer for [`PATIENCE`], so no reader waits for it. One that refuses an exchange
+    /// at once, as a manager does while it starts, is asked again for the next reader.
+    hangs: bool,
 }
 
 impl Peers {
@@ -89,7 +93,7 @@ impl Peers {
             } else if peer.address.is_none() {
                 peer.due = Some(now);
                 peer.not_before = now;
-                peer.has_failed = false;
+                peer.hangs = false;
             }
             peer.standing.name = name;
             peer.standing.is_older = false;
@@ -131,22 +135,22 @@ impl Peers {
 
     /// A reader waits.
     pub fn hurry(&mut self, now: Instant) {
-        for peer in self.peers.values_mut().filter(|peer| !peer.has_failed) {
-            peer.due = Some(now);
-            peer.not_before = now;
+        for peer in self.peers.values_mut() {
+            peer.wanted = Some(now);
         }
     }
 
     /// The managers whose answer a reader that has come at `asked` waits for.
     pub fn awaited(&self, asked: Instant) -> impl Iterator<Item = NodeId> {
-        let is_awaited = move |peer: &Peer| peer.address.is_some() && !peer.has_failed && peer.asked < Some(asked);
-        self.peers.iter().filter(move |(_, peer)| is_awaited(peer)).map(|(node, _)| *node)
+        self.peers.iter().filter(move |(_, peer)| peer.is_awaited(asked)).map(|(node, _)| *node)
     }
 
     /// The reader waits no longer, so it must be told what it may lack.
     pub fn give_up(&mut self, asked: Instant) {
-        for node in self.awaited(asked).collect::<Vec<_>>() {
-            self.peers.entry(node).and_modify(Peer::fail);
+        for peer in self.peers.values_mut().filter(|peer| peer.is_awaited(asked)) {
+            peer.hangs = true;
+            peer.due = Some(asked);
+            peer.miss();
         }
     }
 
@@ -169,7 +173,7 @@ impl Peers {
     pub fn end(&mut self, node: NodeId, is_complete: bool, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.asked = peer.busy_since.take();
-        peer.has_failed = false;
+        peer.hangs = !is_complete && peer.asked.is_some_and(|began| now.since(began) >= PATIENCE);
         if !is_complete {
             self.refused(node, now);
         }
@@ -178,7 +182,7 @@ impl Peers {
     /// Events of `node` have not arrived, or could not be stored.
     pub fn refused(&mut self, node: NodeId, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        peer.fail();
+        peer.miss();
         peer.due = Some(now);
         peer.not_before = now + RETRY_PAUSE;
     }
@@ -188,7 +192,7 @@ impl Peers {
         self.peers.retain(|other, peer| !peer.is_removed || *other == node || listed.contains_key(other));
         if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.address.is_some() || peer.is_removed) {
             peer.standing.missing_since = None;
-            peer.has_failed = false;
+            peer.hangs = false;
             peer.not_before = peer.not_before.min(now + PAUSE);
         }
     }
@@ -207,12 +211,13 @@ impl Peer {
         if self.address.is_none() || self.busy_since.is_some() {
             return None;
         }
-        self.due.map(|due| due.max(self.not_before))
+        // No pause holds back the exchange that a reader waits for.
+        let for_reader = self.wanted.filter(|wanted| self.is_awaited(*wanted));
+        for_reader.or_else(|| self.due.map(|due| due.max(self.not_before)))
     }
 
-    fn fail(&mut self) {
-        self.has_failed = true;
-        self.miss();
+    fn is_awaited(&self, asked: Instant) -> bool {
+        self.address.is_some() && !self.hangs && self.asked < Some(asked)
     }
 
     fn miss(&mut self) {
@@ -231,6 +236,8 @@ impl Peer {
     }
 }
 
+/// How long a reader waits for the other managers' newest events.
+pub const PATIENCE: Duration = Duration::from_secs(1);
 /// Between the starts of two exchanges with one manager. Each costs a TLS handshake.
 const PAUSE: Duration = Duration::from_millis(100);
 const PASSING_ON: Duration = Duration::from_secs(3);

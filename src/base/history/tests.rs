@@ -1,4 +1,5 @@
 use std::convert::Infallible;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -399,9 +400,51 @@ fn managers_exchange_after_an_event_and_not_at_rest() {
     assert_eq!([1001, 1003].map(|at| run(&mut peers, at, true)), [vec![], vec![3]]);
     peers.share(None, second(1010));
     assert_eq!([1010, 1014, 1015].map(|at| run(&mut peers, at, false)), [vec![2, 3], vec![], vec![2, 3]]);
-    // A reader does not wait for a manager that has failed.
-    peers.hurry(second(1016));
-    assert_eq!(peers.awaited(second(1016)).count(), 0);
+}
+
+/// The peers of a manager whose first exchange with m2 has begun at second 10.
+fn in_first_exchange() -> Peers {
+    let mut peers = Peers::default();
+    peers.observe(vec![manager(2, true)], second(10), Timestamp(0));
+    assert_eq!(peers.begin_due(second(10)).len(), 1);
+    peers
+}
+
+#[test]
+fn a_reader_has_a_manager_asked_again_that_has_refused_an_exchange() {
+    let refused_at = second(10) + Duration::from_millis(20);
+    // The reader comes during the exchange that is refused, or after it.
+    for asked in [second(10) + Duration::from_millis(10), second(11)] {
+        let mut peers = in_first_exchange();
+        if asked < refused_at {
+            peers.hurry(asked);
+            peers.end(NodeId(2), false, refused_at);
+        } else {
+            peers.end(NodeId(2), false, refused_at);
+            peers.hurry(asked);
+        }
+        assert_eq!([peers.awaited(asked).count(), peers.begin_due(second(11)).len()], [1, 1]);
+        // A second refusal ends the wait, and the next attempt comes after the usual pause.
+        peers.end(NodeId(2), false, second(11));
+        assert_eq!((peers.awaited(asked).count(), peers.next_due()), (0, Some(second(16))));
+    }
+}
+
+#[test]
+fn no_reader_waits_for_a_manager_that_hangs_until_it_has_answered_again() {
+    let is_awaited = |peers: &mut Peers, at| {
+        peers.hurry(second(at));
+        peers.awaited(second(at)).count() == 1
+    };
+    let mut peers = in_first_exchange();
+    assert!(is_awaited(&mut peers, 11));
+    peers.give_up(second(11));
+    assert!(!is_awaited(&mut peers, 12));
+    peers.end(NodeId(2), false, second(13));
+    assert!(!is_awaited(&mut peers, 14));
+    assert_eq!([17, 18].map(|at| peers.begin_due(second(at)).len()), [0, 1]);
+    peers.end(NodeId(2), true, second(18));
+    assert!(is_awaited(&mut peers, 19));
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl Server {
             std::thread::sleep(CONNECTING_PAUSE);
             self.observe_managers();
         }
-        self.history.refresh(REFRESH_TIMEOUT);
+        self.history.refresh();
         let mut reader = self.history.reader(reading);
         let send = |reply: event::Reply| stream.send(&Message::Json(serde_json::json!(reply).to_string()));
         reader.round(send)?;
@@ -47,9 +47,10 @@ impl Server {
 
     pub(super) fn copy_events(self: &Arc<Self>) {
         while !self.history.is_closed() {
-            self.observe_managers();
+            // A new manager serves callers as soon as it has joined, and their events must not wait a whole tick.
+            let pause = if self.observe_managers() { TICK } else { CONNECTING_PAUSE };
             self.history.sync();
-            let deadline = monotonic() + TICK;
+            let deadline = monotonic() + pause;
             while monotonic() < deadline && !self.history.is_closed() {
                 for peer in self.history.due_exchanges(deadline) {
                     self.spawn_exchange(peer);
@@ -88,11 +89,12 @@ impl Server {
         take(&stream, &mut exchange)
     }
 
-    fn observe_managers(&self) {
+    /// Returns whether the store knows the present managers yet.
+    fn observe_managers(&self) -> bool {
         let state = self.store.snapshot();
         // Until a new manager's store has reached its own joining, it shows the managers of the past.
         let founded = state.member_of(self.here).and(state.cluster()).map(|cluster| cluster.meta.created_at);
-        let Some(founded) = founded else { return };
+        let Some(founded) = founded else { return false };
         let others = state.members().values().map(|member| member.node_id).filter(|node| *node != self.here);
         let manager = |node: NodeId| Manager { node, name: self.name(node), address: None };
         let mut managers: Vec<_> = others.map(manager).collect();
@@ -104,6 +106,7 @@ impl Server {
             }
         }
         self.history.observe(founded, managers);
+        true
     }
 }
 
@@ -125,7 +128,5 @@ fn take(stream: &Stream, exchange: &mut Exchange<'_>) -> Result<bool, Status> {
 /// Of users. Whoever has the control socket is not limited.
 pub(super) const MAX_LONG_READS: usize = 16;
 const SHORT_READ: u32 = 1000;
-/// How long a read waits for the other managers' newest events.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECTING_PAUSE: Duration = Duration::from_millis(100);
 const TICK: Duration = Duration::from_secs(2);
