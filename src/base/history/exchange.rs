@@ -36,6 +36,7 @@ impl History {
     /// `None` if the summary cannot be read.
     pub fn exchange(&self, peer: NodeId, summary: &str) -> Option<Exchange<'_>> {
         let theirs: Summary = serde_json::from_slice(summary.as_bytes()).ok()?;
+        self.await_recorded();
         // Before the lines, whose sequences begin where the other manager has deleted.
         self.change(|state| {
             for (ring, evicted) in state.rings.iter_mut().zip(theirs.state.evicted) {

@@ -22,7 +22,8 @@
 //! Not here: where events come from, the connections (`node::manager::streams`), and who may read what.
 //!
 //! Invariants: within a ring, the events of one run are stored in the order of their sequence, so one number says which of
-//! them a manager has. No error of the disk leaves this module, and no thread of Raft or `net` waits for its lock.
+//! them a manager has. A read has every event that was recorded before it, or names a gap. No error of the disk leaves this
+//! module, and no thread of Raft or `net` waits for its lock.
 
 mod exchange;
 mod peers;
@@ -45,7 +46,7 @@ use serde::{Deserialize, Serialize};
 pub use self::exchange::Exchange;
 pub use self::peers::Manager;
 use self::peers::{PATIENCE, Peers};
-use self::recorder::Budgets;
+use self::recorder::{Budgets, Recorded};
 pub use self::recorder::{Inbox, Recorder};
 use self::ring::{Mark, Segments};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
@@ -94,6 +95,8 @@ struct State {
     saved: Saved,
     /// Counts the changes that a reader may want to know.
     version: u64,
+    /// Counts the batches that the thread `history` has taken from its inbox.
+    batches: u64,
     is_failing: bool,
 }
 
@@ -189,6 +192,7 @@ impl History {
 
     /// Has the other managers asked for their newest events, and waits a moment for those that do not hang.
     pub fn refresh(&self) {
+        self.await_recorded();
         let mut state = self.state();
         let asked = monotonic();
         state.peers.hurry(asked);
@@ -199,13 +203,24 @@ impl History {
         state.peers.give_up(asked);
     }
 
-    fn write(&self, events: impl Iterator<Item = Event>, budgets: &mut Budgets) {
+    /// Waits until the rings have the events that were recorded before this call. A batch leaves the inbox under the lock, and
+    /// takes all that is queued.
+    fn await_recorded(&self) {
+        let mut state = self.state();
+        let batches = state.batches;
+        while state.batches == batches && self.recorder.has_queued() && !self.is_closed() {
+            state = self.wait(state, monotonic() + PATIENCE);
+        }
+    }
+
+    fn write(&self, batch: impl Iterator<Item = Recorded>, budgets: &mut Budgets) {
         self.change(|state| {
-            for mut event in events {
+            state.batches += 1;
+            for Recorded { mut event, at } in batch {
                 event.ring = budgets.ring_for(&event, monotonic());
                 let ring = event.ring;
                 let time = event.time;
-                if !state.append_own(event) {
+                if !state.append_own(event, at) {
                     self.recorder.count_dropped(ring, time);
                 }
             }
@@ -259,31 +274,31 @@ impl State {
         let evicted = saved.as_ref().map(|saved| saved.evicted).unwrap_or_default();
         self.rings = Ring::ALL.map(|ring| Segments::load(&self.dir, ring, evicted[ring as usize])).into();
         let newest = self.rings.iter().map(Segments::newest).max().unwrap_or_default();
-        self.clock.observe(newest.order, monotonic());
+        self.clock = Clock::after(newest.order, monotonic());
         self.began = saved.as_ref().map_or(Timestamp(wall_ms()), |saved| saved.began);
         self.saved = saved.unwrap_or_default();
         self.peers = Peers::new(&self.saved.peers, newest.time, monotonic());
     }
 
-    /// False if the ring has no room.
-    fn append_own(&mut self, event: Event) -> bool {
+    /// Appends an event that was recorded `at` that moment. Returns false if the ring has no room.
+    fn append_own(&mut self, event: Event, at: Instant) -> bool {
         let index = event.ring as usize;
-        let now = monotonic();
         if !self.rings[index].make_room() {
             return false;
         }
         self.sequences[index] += 1;
         let sequence = self.sequences[index];
-        let order = self.clock.next(event.time, now);
+        let order = self.clock.next(event.time, at);
         let event = Event { manager: self.owner.node, run: self.run, sequence, order, ..event };
         self.rings[index].append(&event, &serde_json::to_vec(&event).expect("an event is plain data"));
-        self.peers.share(None, now);
+        self.peers.share(None, at);
         self.version += 1;
         true
     }
 
     fn note_gap(&mut self, ring: Ring, gap: Gap) {
-        self.append_own(Event { time: Timestamp(wall_ms()), ring, gap: Some(Box::new(gap)), ..Event::default() });
+        let event = Event { time: Timestamp(wall_ms()), ring, gap: Some(Box::new(gap)), ..Event::default() };
+        self.append_own(event, monotonic());
     }
 
     /// Writes the new lines, and deletes the oldest segments once `state.json` tells of that.
@@ -344,21 +359,31 @@ impl State {
 /// it neither goes back when a clock does, nor stands still until the others have caught up.
 #[derive(Default)]
 struct Clock {
-    order: u64,
-    at: Instant,
+    /// How many microseconds it is ahead of the monotonic clock.
+    lead: u64,
+    /// The last order that it has given.
+    last: u64,
 }
 
 impl Clock {
-    fn next(&mut self, time: Timestamp, now: Instant) -> u64 {
-        self.observe(time.0.saturating_mul(1000), now);
-        self.order = self.order.saturating_add(1);
-        self.order
+    fn after(last: u64, now: Instant) -> Self {
+        Self { lead: last.saturating_sub(microseconds(now)), last }
     }
 
-    fn observe(&mut self, order: u64, now: Instant) {
-        self.order = order.max(self.order.saturating_add(now.since(self.at).as_micros() as u64));
-        self.at = now;
+    /// Returns the order of an event that was recorded `at` that moment, when the wall clock showed `time`.
+    fn next(&mut self, time: Timestamp, at: Instant) -> u64 {
+        self.observe(time.0.saturating_mul(1000), at);
+        self.last = self.last.max(self.lead.saturating_add(microseconds(at))).saturating_add(1);
+        self.last
     }
+
+    fn observe(&mut self, order: u64, at: Instant) {
+        self.lead = self.lead.max(order.saturating_sub(microseconds(at)));
+    }
+}
+
+fn microseconds(at: Instant) -> u64 {
+    at.since(Instant::default()).as_micros() as u64
 }
 
 /// Creates no parent: a data directory that is gone stays so.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::sys::metrics::Gauge;
 use crate::sys::mutex::lock;
 use crate::sys::queue::{Receiver, Sender, bounded};
-use crate::sys::time::{Instant, wall_ms};
+use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::Timestamp;
 use crate::types::event::{Event, Gap, GapReason, Ring};
 
@@ -18,14 +18,21 @@ pub struct Recorder(Option<Arc<Shared>>);
 #[derive(Debug)]
 struct Shared {
     /// `None` only wakes the thread.
-    queue: Sender<Option<Box<Event>>>,
+    queue: Sender<Option<Box<Recorded>>>,
     /// For each ring, the dropped events of which it has no note yet.
     dropped: Mutex<[Option<Gap>; Ring::ALL.len()]>,
 }
 
 /// The events that wait for the thread `history`.
 #[derive(Debug)]
-pub struct Inbox(Receiver<Option<Box<Event>>>);
+pub struct Inbox(Receiver<Option<Box<Recorded>>>);
+
+#[derive(Debug)]
+pub(super) struct Recorded {
+    pub event: Event,
+    /// This moment decides the event's place among those of other managers, however long it then waits for the disk.
+    pub at: Instant,
+}
 
 impl Recorder {
     pub fn new(depth: Gauge) -> (Self, Inbox) {
@@ -49,8 +56,8 @@ impl Recorder {
             Ring::Tasks | Ring::Excess => QUEUE / 4,
         };
         let time = Timestamp(wall_ms());
-        let event = Box::new(Event { time, ring, ..event });
-        if shared.queue.len() >= places || shared.queue.try_send(Some(event)).is_err() {
+        let recorded = Box::new(Recorded { event: Event { time, ring, ..event }, at: monotonic() });
+        if shared.queue.len() >= places || shared.queue.try_send(Some(recorded)).is_err() {
             self.count_dropped(ring, time);
         }
     }
@@ -59,7 +66,7 @@ impl Recorder {
     #[cfg(any(test, feature = "testing"))]
     pub fn for_test() -> (Self, impl Fn() -> Vec<Event>) {
         let (recorder, inbox) = Self::new(Gauge::default());
-        (recorder, move || inbox.batch().collect())
+        (recorder, move || inbox.batch().map(|recorded| recorded.event).collect())
     }
 
     pub(super) fn wake(&self) {
@@ -67,6 +74,10 @@ impl Recorder {
         if let Some(shared) = &self.0 {
             let _ = shared.queue.try_send(None);
         }
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        self.0.as_ref().is_some_and(|shared| !shared.queue.is_empty())
     }
 
     pub(super) fn count_dropped(&self, ring: Ring, time: Timestamp) {
@@ -95,8 +106,8 @@ impl Inbox {
     }
 
     /// The events that are queued.
-    pub(super) fn batch(&self) -> impl Iterator<Item = Event> {
-        std::iter::from_fn(|| self.0.try_recv()).take(QUEUE).flatten().map(|event| *event)
+    pub(super) fn batch(&self) -> impl Iterator<Item = Recorded> {
+        std::iter::from_fn(|| self.0.try_recv()).take(QUEUE).flatten().map(|recorded| *recorded)
     }
 }
 

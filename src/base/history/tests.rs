@@ -56,7 +56,7 @@ impl Host {
     /// Records with a clock that shows `time`.
     fn say_at(&mut self, time: u64, text: &str) {
         let event = Event { time: Timestamp(time), ..Event::new(Kind::Node, text) };
-        self.history.write([event].into_iter(), &mut self.budgets);
+        self.history.write([Recorded { event, at: monotonic() }].into_iter(), &mut self.budgets);
     }
 
     fn fill_tasks(&mut self) {
@@ -217,6 +217,40 @@ fn events_keep_their_order_when_clocks_differ_or_step_back() {
     assert_eq!(one.all(), "a b c d");
     assert_eq!(one.read(Query { limit: Some(2), ..Query::default() }).shown(), "c d");
     assert_eq!(one.read(Query { since: Some(Timestamp(5000)), ..Query::default() }).shown(), "a b");
+}
+
+#[test]
+fn an_event_that_waits_for_the_disk_stays_before_a_later_one_of_another_manager() {
+    let mut one = Host::new(1);
+    let mut two = Host::new(2);
+    one.say("a");
+    one.history.recorder.record(Event::new(Kind::Node, "b"));
+    // The wall clock counts whole milliseconds.
+    std::thread::sleep(Duration::from_millis(3));
+    two.say("c");
+    std::thread::sleep(Duration::from_millis(3));
+    one.history.write(one.inbox.batch(), &mut one.budgets);
+    two.take_from(&one);
+    assert_eq!(two.all(), "a b c");
+}
+
+#[test]
+fn a_read_and_an_exchange_have_every_event_that_was_recorded_before_them() {
+    let Host { dir, owner, history, inbox, .. } = Host::new(1);
+    let recorder = history.recorder.clone();
+    let (history, thread) = History::start(dir.path(), owner, recorder.clone(), inbox).unwrap();
+    let summary = Host::new(2).history.summary();
+    for number in 1..=40 {
+        recorder.record(Event::new(Kind::Node, "a"));
+        if number % 2 == 0 {
+            history.refresh();
+        } else {
+            history.exchange(NodeId(2), &summary).unwrap();
+        }
+        assert_eq!(round(&mut history.reader(Reading::default())).texts.len(), number);
+    }
+    history.close();
+    assert!(thread.join(Duration::from_secs(30)));
 }
 
 #[test]
