@@ -30,10 +30,13 @@ fn an_action_through_a_follower_is_one_event_with_its_author_and_stack() {
     follower.skep("stack deploy -d -c shop.yml shop").ok();
     leader.until("skep service ps shop_web | grep -i 'running.*running'");
     follower.skep("exec shop_web echo hunter2").ok();
-    assert!(leader.skep("service why shop_web").ok().contains(r#"root@m2 creates service "shop_web" [ok]"#));
+    // The explanation leaves out the events if they take long to read.
+    leader.until(r#"skep service why shop_web | grep -F 'root@m2 creates service "shop_web" [ok]'"#);
     let viewer = leader.skep(&format!("user add vic --role viewer --manager {}", follower.address)).ok();
-    let id = leader.skep("service ls -q").ok();
-    let denied = lan.outside.sh(&format!("env -u SKEP_DATA_DIR SKEP_CONTEXT={viewer} skep service scale -d {id}=9"));
+    let as_viewer = format!("env -u SKEP_DATA_DIR SKEP_CONTEXT={viewer} skep");
+    // The follower learns of the new user a moment after the leader.
+    let id = lan.outside.until(&format!("{as_viewer} service ls -q"));
+    let denied = lan.outside.sh(&format!("{as_viewer} service scale -d {id}=9"));
     denied.refused(3, &["not allowed"]);
     follower.skep(&format!("service rm {id}")).ok();
 

@@ -88,7 +88,7 @@ impl Exchange<'_> {
     pub fn finish_taking(&self) -> bool {
         self.history.change(|state| {
             if self.is_full {
-                return state.peers.refused(self.peer, monotonic());
+                return state.peers.lacked_room(self.peer, monotonic());
             }
             state.began = state.began.min(self.theirs.state.began);
             state.peers.received_all(self.peer, &self.theirs.state.peers, monotonic());

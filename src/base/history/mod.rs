@@ -22,8 +22,8 @@
 //! Not here: where events come from, the connections (`node::manager::streams`), and who may read what.
 //!
 //! Invariants: within a ring, the events of one run are stored in the order of their sequence, so one number says which of
-//! them a manager has. A read has every event that was recorded before it, or names a gap. No error of the disk leaves this
-//! module, and no thread of Raft or `net` waits for its lock.
+//! them a manager has. Once a manager has joined, a read has every event that was recorded before it, or names a gap. No
+//! error of the disk leaves this module, and no thread of Raft or `net` waits for its lock.
 
 mod exchange;
 mod peers;
@@ -288,6 +288,8 @@ impl State {
         }
         self.sequences[index] += 1;
         let sequence = self.sequences[index];
+        // No manager would copy an event that stands before those that one of them has deleted.
+        self.clock.last = self.clock.last.max(self.rings[index].evicted().order);
         let order = self.clock.next(event.time, at);
         let event = Event { manager: self.owner.node, run: self.run, sequence, order, ..event };
         self.rings[index].append(&event, &serde_json::to_vec(&event).expect("an event is plain data"));

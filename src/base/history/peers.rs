@@ -58,6 +58,8 @@ struct Peer {
     /// It has left an exchange without an answer for [`PATIENCE`], so no reader waits for it. One that refuses an exchange
     /// at once, as a manager does while it starts, is asked again for the next reader.
     hangs: bool,
+    /// This manager has had no room for its events. Asking it for each reader would only fetch them again.
+    has_backlog: bool,
 }
 
 impl Peers {
@@ -127,10 +129,10 @@ impl Peers {
         }
     }
 
-    /// Whether this manager has only just started, and lacks a connection that may be about to come.
+    /// Whether this manager has only just started, and lacks the list of managers or a connection that may be about to come.
     pub fn is_connecting(&self, now: Instant) -> bool {
         let is_unconnected = |peer: &Peer| peer.address.is_none() && !peer.is_removed;
-        now < self.started + CONNECTING && self.peers.values().any(is_unconnected)
+        now < self.started + CONNECTING && (!self.has_observed || self.peers.values().any(is_unconnected))
     }
 
     /// A reader waits.
@@ -179,7 +181,13 @@ impl Peers {
         }
     }
 
-    /// Events of `node` have not arrived, or could not be stored.
+    /// Events of `node` could not be stored.
+    pub fn lacked_room(&mut self, node: NodeId, now: Instant) {
+        self.peers.entry(node).and_modify(|peer| peer.has_backlog = true);
+        self.refused(node, now);
+    }
+
+    /// Events of `node` are missing after an exchange.
     pub fn refused(&mut self, node: NodeId, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.miss();
@@ -193,6 +201,7 @@ impl Peers {
         if let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.address.is_some() || peer.is_removed) {
             peer.standing.missing_since = None;
             peer.hangs = false;
+            peer.has_backlog = false;
             peer.not_before = peer.not_before.min(now + PAUSE);
         }
     }
@@ -217,7 +226,7 @@ impl Peer {
     }
 
     fn is_awaited(&self, asked: Instant) -> bool {
-        self.address.is_some() && !self.hangs && self.asked < Some(asked)
+        self.address.is_some() && !self.hangs && !self.has_backlog && self.asked < Some(asked)
     }
 
     fn miss(&mut self) {

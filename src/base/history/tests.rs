@@ -235,6 +235,19 @@ fn an_event_that_waits_for_the_disk_stays_before_a_later_one_of_another_manager(
 }
 
 #[test]
+fn an_event_that_waits_while_a_clock_that_is_ahead_becomes_known_is_still_copied() {
+    let mut one = Host::new(1);
+    let mut two = Host::new(2);
+    two.say_at(wall_ms() + 3_600_000, "ahead");
+    two.fill_tasks();
+    let waiting = Recorded { event: Event { ring: Ring::Tasks, ..Event::new(Kind::Task, "waiting") }, at: monotonic() };
+    one.history.exchange(two.owner.node, &two.history.summary()).unwrap();
+    one.history.write([waiting].into_iter(), &mut one.budgets);
+    two.take_from(&one);
+    assert!(two.all().contains("waiting"));
+}
+
+#[test]
 fn a_read_and_an_exchange_have_every_event_that_was_recorded_before_them() {
     let Host { dir, owner, history, inbox, .. } = Host::new(1);
     let recorder = history.recorder.clone();
@@ -465,6 +478,17 @@ fn a_reader_has_a_manager_asked_again_that_has_refused_an_exchange() {
 }
 
 #[test]
+fn no_reader_has_events_fetched_again_for_which_there_was_no_room() {
+    let mut peers = in_first_exchange();
+    peers.lacked_room(NodeId(2), second(10));
+    peers.end(NodeId(2), false, second(10));
+    peers.hurry(second(11));
+    assert_eq!((peers.awaited(second(11)).count(), peers.gaps().count(), peers.next_due()), (0, 1, Some(second(15))));
+    peers.received_all(NodeId(2), &BTreeMap::new(), second(15));
+    assert_eq!(peers.awaited(second(16)).count(), 1);
+}
+
+#[test]
 fn no_reader_waits_for_a_manager_that_hangs_until_it_has_answered_again() {
     let is_awaited = |peers: &mut Peers, at| {
         peers.hurry(second(at));
@@ -532,6 +556,8 @@ fn a_read_waits_for_connections_only_just_after_a_start() {
         peers.is_connecting(second(at))
     };
     assert_eq!([is_connecting(false, 1), is_connecting(true, 1), is_connecting(false, 2)], [true, false, false]);
+    // The store of a manager that joins does not list the others yet.
+    assert_eq!([1, 2].map(|at| Peers::default().is_connecting(second(at))), [true, false]);
 }
 
 #[test]

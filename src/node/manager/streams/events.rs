@@ -48,7 +48,8 @@ impl Server {
     pub(super) fn copy_events(self: &Arc<Self>) {
         while !self.history.is_closed() {
             // A new manager serves callers as soon as it has joined, and their events must not wait a whole tick.
-            let pause = if self.observe_managers() { TICK } else { CONNECTING_PAUSE };
+            let is_settled = self.observe_managers() && !self.history.is_connecting();
+            let pause = if is_settled { TICK } else { CONNECTING_PAUSE };
             self.history.sync();
             let deadline = monotonic() + pause;
             while monotonic() < deadline && !self.history.is_closed() {
