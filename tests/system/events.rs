@@ -79,12 +79,12 @@ fn a_follower_of_events_sees_a_failed_deploy_a_vanished_one_and_a_restart() {
         assert!(m.log("events").contains(line), "{}", m.log("events"));
     }
 
-    m.write(
-        "shop.yml",
-        "services:\n  web: {image: host, command: [sleep, '9'], deploy: {placement: {constraints: [node.id==x]}}}\n",
-    );
-    m.spawn("up", "skep up -c shop.yml shop");
-    m.until("[ $(grep -c 'begins deploying' events.log) = 3 ]");
+    // The leader finishes a deploy whose plan it has. So this command is killed before that, while it asks about the lost variable.
+    m.skep("stack protect shop").ok();
+    m.write("shop.yml", "services:\n  web: {image: host, command: [sleep, '9']}\n");
+    m.write("up.sh", "echo $$ >up.pid; exec skep up -c shop.yml shop");
+    m.spawn("terminal", "sh -c 'sleep 1000 | script -qc \"sh up.sh\" /dev/null'");
+    m.until("grep 'Deploy all the same' terminal.log");
     m.kill("up", "KILL");
     m.until("grep 'has vanished while deploying stack shop' events.log");
 
