@@ -101,7 +101,8 @@ fn an_older_copy_written_over_the_open_segment_is_noticed() {
     let manager = &swarm.managers[0];
     let segment = files(manager, "wal-").pop().unwrap();
     let older = fs::read(&segment).unwrap();
-    manager.create_config("newer", b"x");
+    // The log's next write repeats its last page, which would mend a smaller hole.
+    manager.create_config("newer", &[b'x'; 16 << 10]);
     fs::write(&segment, older).unwrap();
     wait_until_noticed(manager);
 }

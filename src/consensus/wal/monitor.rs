@@ -24,34 +24,43 @@ pub enum Loss {
 #[derive(Debug)]
 pub struct FileMonitor {
     log: LogReader,
-    /// The open segment's sequence number and end at the last successful check.
-    verified: (u64, u64),
+    /// The sequence number of a segment, and the end of the sector with which the next check begins. That is the last one
+    /// that was written, or one that was erased, so a loss lasts although the log has written on.
+    reached: (u64, u64),
 }
 
 impl FileMonitor {
-    pub const fn new(log: LogReader) -> Self {
-        Self { log, verified: (0, 0) }
+    pub fn new(log: LogReader) -> Self {
+        let open = log.lock().segments().last().map_or(0, |(segment, _)| segment.header.sequence);
+        Self { log, reached: (open, SECTOR) }
     }
 
-    /// Returns the most serious loss. An I/O error is not a loss: the log's writer and readers report those.
+    /// Returns the first loss that it finds. An I/O error is not a loss: the log's writer and readers report those.
     pub fn check(&mut self) -> Option<Loss> {
-        let (mut segments, snapshot) = {
+        let (segments, snapshot) = {
             let catalog = self.log.lock();
             (catalog.segments(), catalog.snapshot().index)
         };
-        let (open, end) = segments.pop()?;
-        let sequence = open.header.sequence;
-        // Also check where the segment ended at the last check. If the file was overwritten with an older copy and the
-        // log then wrote on, the current end is intact but that earlier end reads as zeros.
-        let earlier_end = if self.verified.0 == sequence { self.verified.1 } else { SECTOR };
-        if is_unlinked(&open) || is_erased(&open, earlier_end) || is_erased(&open, end) {
+        let (open, _) = segments.last()?;
+        if is_unlinked(open) {
             return Some(Loss::OpenSegment(open.path.clone()));
         }
-        self.verified = (sequence, end);
-        // A missing file is a loss only if the catalog still lists it. Compaction removes files at any time, but
-        // updates the catalog first.
+        // A file is lost only if the catalog still lists it. Compaction removes files at any time, but updates the
+        // catalog first.
         let is_needed = |segment: &Arc<Segment>| segment.header.sequence >= self.log.lock().oldest();
-        if let Some((lost, _)) = segments.iter().find(|(segment, _)| is_unlinked(segment) && is_needed(segment)) {
+        let (first, earlier_end) = self.reached;
+        for (segment, end) in segments.iter().filter(|(segment, _)| segment.header.sequence >= first) {
+            let sequence = segment.header.sequence;
+            let from = if sequence == first { earlier_end } else { SECTOR };
+            let erased = find_erased(segment, from, *end).filter(|_| is_needed(segment));
+            self.reached = (sequence, erased.unwrap_or(*end));
+            if erased.is_some() {
+                let loss = if Arc::ptr_eq(segment, open) { Loss::OpenSegment } else { Loss::Replaceable };
+                return Some(loss(segment.path.clone()));
+            }
+        }
+        let older = &segments[..segments.len() - 1];
+        if let Some((lost, _)) = older.iter().find(|(segment, _)| is_unlinked(segment) && is_needed(segment)) {
             return Some(Loss::Replaceable(lost.path.clone()));
         }
         let path = open.path.with_file_name(snapshot::name(snapshot));
@@ -73,11 +82,20 @@ fn is_unlinked(segment: &Segment) -> bool {
     }
 }
 
-/// Whether the file was truncated or overwritten in place before `end`. No written sector consists of zeros.
-fn is_erased(segment: &Segment, end: u64) -> bool {
-    let mut sector = [0; SECTOR_BYTES];
-    match segment.file.read_at(end - SECTOR, &mut sector) {
-        Ok(()) => segment::is_zero(&sector),
-        Err(error) => error.kind() == ErrorKind::UnexpectedEof,
-    }
+/// Returns the end of a sector that was truncated or overwritten in place. No written sector consists of zeros.
+///
+/// An older copy erases all from its own end to the log's end, and the log may have written on since. So the hole covers the
+/// sector before `earlier_end`, or begins among the sectors that follow it.
+fn find_erased(segment: &Segment, earlier_end: u64, end: u64) -> Option<u64> {
+    let find = |from: u64, to: u64| {
+        let mut bytes = vec![0; (to - from) as usize];
+        match segment.file.read_at(from, &mut bytes) {
+            Ok(()) => bytes.chunks(SECTOR_BYTES).position(segment::is_zero).map(|at| from + (at as u64 + 1) * SECTOR),
+            Err(error) => (error.kind() == ErrorKind::UnexpectedEof).then_some(to),
+        }
+    };
+    find(earlier_end - SECTOR, end.min(earlier_end + MAX_READ_BYTES)).or_else(|| find(end - SECTOR, end))
 }
+
+/// A check reads this much of a segment's new bytes, and its last sector. A busy log is not read back whole.
+const MAX_READ_BYTES: u64 = 128 << 10;

@@ -6,6 +6,7 @@ mod golden;
 mod inspect;
 mod keys;
 mod log;
+mod monitor;
 mod repair;
 mod shuffled;
 mod snapshots;
