@@ -52,9 +52,9 @@ impl FileMonitor {
         for (segment, end) in segments.iter().filter(|(segment, _)| segment.header.sequence >= first) {
             let sequence = segment.header.sequence;
             let from = if sequence == first { earlier_end } else { SECTOR };
-            let erased = find_erased(segment, from, *end).filter(|_| is_needed(segment));
+            let erased = find_erased(segment, from, *end);
             self.reached = (sequence, erased.unwrap_or(*end));
-            if erased.is_some() {
+            if erased.is_some() && is_needed(segment) {
                 let loss = if Arc::ptr_eq(segment, open) { Loss::OpenSegment } else { Loss::Replaceable };
                 return Some(loss(segment.path.clone()));
             }
